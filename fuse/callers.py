@@ -56,6 +56,7 @@ Change = (
     | RemoveXattr
 )
 CHECKS_SETGID = (6, 0)  # Linux clears the setgid bit of new files by itself from this version on
+FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
 
 
 def caller_of(ctx: pyfuse3.RequestContext) -> Credentials:

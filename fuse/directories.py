@@ -48,6 +48,7 @@ class Directory:
         self._removals, self._thread = removals, thread  # which has opened it
         self._backend, self._kernel_cache = backend, kernel_cache
         self.inode = inode
+        self.fetch = backend.read_directory  # `fuse.past` has its own
         self.opener: Credentials | None = None  # if `fuse.root` still has to check that user
         self._limit = FIRST_LIMIT
         # The last cookie of the directory, if the last answer reached it.
@@ -60,7 +61,7 @@ class Directory:
         if after_cookie and after_cookie == ended:
             return  # this saves the request that would only confirm the end
         began_ns = 0 if after_cookie else self._backend.now_ns()
-        page = await self._backend.read_directory(self.inode, after_cookie, self._limit)
+        page = await self.fetch(self.inode, after_cookie, self._limit)
         if not after_cookie:
             if self._removals is not None:
                 is_empty = len(page.entries) <= len(DOTS)

@@ -39,6 +39,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.operations import Operation, SetAttributes
 from dfs.messages.rows import Changing
 from dfs.messages.sizes import NewSize
+from dfs.namespace.snapshot_inodes import HISTORY, SNAPSHOTS
 from dfs.runtime import Env
 from fuse._cached_acls import CachedAcls
 from fuse._coherence.files import CachedFile, CachedFiles
@@ -315,7 +316,7 @@ class KernelCache:
     def _name_timeout_s(
         self, directory: int, name: bytes, now: float, trust_s: float, most_s: float
     ) -> float:
-        if directory == self.uncached:
+        if directory == self.uncached or HISTORY <= directory != SNAPSHOTS:  # see `fuse.past`
             return 0.0
         if directory in self._contested.changes and self._is_contested(directory, now):
             return 0.0

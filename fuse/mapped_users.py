@@ -26,7 +26,6 @@ from fuse import callers
 from fuse.errors import handler, refusal
 from fuse.operations import Operations
 
-FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
 _SEARCHABLE_BY_ALL = 0o111
 
 
@@ -47,7 +46,7 @@ class MappedOperations(Operations):
     @handler
     async def open(self, inode: InodeT, flags: FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
         if self._is_mapped(ctx) and not self.pages.files.notices.is_own(ctx.pid):
-            want = EXECUTE if flags & FOR_EXECUTION else callers.wanted_by(flags)
+            want = EXECUTE if flags & callers.FOR_EXECUTION else callers.wanted_by(flags)
             await self._must_permit(inode, ctx, want)
         return await super().open(inode, flags, ctx)
 

@@ -21,13 +21,14 @@ import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import NoReturn, TypeVar
+from typing import NoReturn, TypeVar, cast
 
 import pyfuse3
 import trio
 from msgspec.structs import replace
 from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
+from dfs.client import Client
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
@@ -49,6 +50,7 @@ from dfs.messages.operations import (
 from dfs.namespace import acls, read_only
 from dfs.namespace.flags import check_open
 from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.namespace.snapshot_inodes import HISTORY
 from dfs.runtime import Buffer
 from fuse import callers
 from fuse._coherence.files import CachedFile
@@ -78,6 +80,7 @@ from fuse.kernel_cache import KernelCache
 from fuse.killed_callers import Waiting, killable
 from fuse.locks import MountLocks
 from fuse.own_keys import OwnKeys
+from fuse.past import Past, original
 from fuse.removals import Removals
 from fuse.root import Root
 from fuse.set_id_credentials import SetIdCredentials
@@ -137,6 +140,7 @@ class Operations(pyfuse3.Operations):
         self._removals = Removals(backend.now_ns)
         self._own_keys = OwnKeys(backend)
         self._name_races = NameRaces(backend, kernel_cache)
+        self._past = Past(cast("Client", backend))  # no other backend has snapshots
         self._next_directory = 1
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
@@ -180,6 +184,8 @@ class Operations(pyfuse3.Operations):
             await self._must_search_root(callers.full_caller_of(ctx))
         if name == b".":
             return await self._by_handle(parent_inode)
+        if parent_inode >= HISTORY:
+            return await self._lookup_in_past(parent_inode, name, ctx)
         last = self._name_races.take_last(ctx.pid)
         inode = self._backend.known_name(parent_inode, name)
         if inode == 0 and name not in (self._snapshots, SECOND_NAME):
@@ -198,6 +204,14 @@ class Operations(pyfuse3.Operations):
         if stat.S_ISDIR(found.mode):
             self._backend.entered(parent_inode, name)
         return self._kernel_cache.entry(parent_inode, name, found)
+
+    async def _lookup_in_past(self, parent: int, name: bytes, ctx: Ctx) -> pyfuse3.EntryAttributes:
+        found = await self._past.lookup(parent, name, ctx)
+        if name != b".." and self._kernel_cache.has_moved(parent, name, found.inode):
+            await self._kernel_cache.moved(parent, name, found.inode)
+        if stat.S_ISDIR(found.mode):
+            self._backend.entered(original(parent), name)
+        return self._kernel_cache.entry(parent, name, found)
 
     async def _by_handle(self, inode: int) -> pyfuse3.EntryAttributes:
         """Answer a request by file handle (from an NFS server, say) for an inode unknown to the
@@ -270,6 +284,7 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
+        read_only.check_inode(parent_inode)
         self._removals.removing(ctx.pid)
         await self._files.note_locked_at(self._backend, parent_inode, name)
         await self._own_keys.vacating((parent_inode, name))
@@ -280,6 +295,7 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def rmdir(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
+        read_only.check_inode(parent_inode)
         if name == self._snapshots:
             await self._must_be_real(parent_inode, name)
         known = self._backend.known_name(parent_inode, name)
@@ -302,6 +318,7 @@ class Operations(pyfuse3.Operations):
         ctx: Ctx,
     ) -> None:
         _must_fit(name_new)
+        read_only.check_inode(max(parent_inode_old, parent_inode_new))
         if self._snapshots in (name_old, name_new):
             await self._must_be_real(parent_inode_old, name_old)
             await self._must_be_real(parent_inode_new, name_new)
@@ -394,7 +411,7 @@ class Operations(pyfuse3.Operations):
     async def statfs(self, ctx: Ctx) -> pyfuse3.StatvfsData:
         inode = inode_of_request()
         if inode != self.root.inode:
-            return statvfs_of(await self._backend.stat_fs(inode))
+            return statvfs_of(await self._backend.stat_fs(original(inode)))
         return statvfs_of(await self.root.space())
 
     # -- extended attributes
@@ -408,7 +425,9 @@ class Operations(pyfuse3.Operations):
                 return await self._getxattr(inode, name, ctx, file)
             if self._xattrs.lacks_capability(inode):
                 raise refusal(errno.ENODATA)
-        return await self._getxattr(inode, name, ctx)
+        if inode >= HISTORY and name.startswith(b"user."):
+            await self._past.must_permit(inode, ctx, READ)
+        return await self._getxattr(InodeT(original(inode)), name, ctx)
 
     @killable
     async def _getxattr(
@@ -456,7 +475,7 @@ class Operations(pyfuse3.Operations):
         if self.root.is_unknown:
             return []
         try:
-            names = await self._backend.list_xattrs(inode, callers.caller_of(ctx))
+            names = await self._backend.list_xattrs(original(inode), callers.caller_of(ctx))
         except Failure as failure:
             _raise_stale(failure)
         return [XAttrNameT(name) for name in names]
@@ -501,6 +520,9 @@ class Operations(pyfuse3.Operations):
         if self._files.notices.is_own(ctx.pid):
             return pyfuse3.FileInfo(fh=FileHandleT(OWN_HANDLE), keep_cache=True)
         try:
+            if inode >= HISTORY:
+                want = EXECUTE if flags & callers.FOR_EXECUTION else READ
+                await self._past.must_permit(inode, ctx, want)
             file = await self._open(inode, flags, ctx)
         except Failure as failure:
             _raise_stale(failure)
@@ -572,10 +594,14 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def opendir(self, inode: InodeT, ctx: Ctx) -> FileHandleT:
+        if inode >= HISTORY:
+            await self._past.must_permit(inode, ctx, READ)
         number = self._next_directory
         self._next_directory += 1
         opened = Directory(self._backend, self._kernel_cache, inode, self._removals, ctx.pid)
         self._directories[number] = opened
+        if inode >= HISTORY:
+            opened.fetch = self._past.read_directory
         if self.root.checks and inode == self.root.inode:
             opened.opener = callers.full_caller_of(ctx)
         return FileHandleT(number)
@@ -637,6 +663,8 @@ class Operations(pyfuse3.Operations):
     async def _attributes(self, inode: int) -> Attributes:
         if inode == self.root.inode:
             return await self.root.attributes()
+        if inode >= HISTORY:
+            return await self._past.attributes(inode)
         return await self._backend.attributes(inode)
 
     @killable

@@ -36,6 +36,7 @@ from dfs.client.rows.quotas import QuotaReservations
 from dfs.client.rows.reader import RowReader
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
+from dfs.lru import LruCache
 from dfs.messages.metadata import Replica
 from dfs.rpc import Endpoint, Pool
 from dfs.rpc.buffers import BufferPool
@@ -46,6 +47,7 @@ T = TypeVar("T")
 
 BUFFERED_S = 0.25  # under a rate limit, a client buffers the allowance of so much time
 IDLE_BUFFERS = 8  # for reads; a stream frees one for each that it takes
+PAST_PLACES_MAX = 16_384
 
 
 class OpenFiles(Protocol):
@@ -85,6 +87,8 @@ class Shared:
         self.hard = False  # written data is kept while servers are unavailable, for however long
         self.kernel_caches = False  # a kernel keeps what was read, so this client need not
         self.sync = True  # changes are committed before they are answered
+        # For `dfs.client.past`: inode of a snapshot -> the directory and name that have led to it.
+        self.past_places = LruCache[int, tuple[int, bytes]](most_entries=PAST_PLACES_MAX)
         self.leases = Leases(
             env,
             limits,

@@ -15,6 +15,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
+from dfs.client import past
 from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
@@ -26,6 +29,7 @@ from dfs.namespace.paths import base_name as base_name
 from dfs.namespace.paths import join as join
 from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.namespace.refusals import refusal, stays_mounted
+from dfs.namespace.snapshot_inodes import is_history
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -101,13 +105,21 @@ class Tree:
 
     async def at(self, place: Place) -> Attributes | None:
         """The inode at the place, symlinks not followed; None if there is no such entry."""
-        return await _or_none(self._client.lookup(place.parent, place.name))
+        found = await _or_none(self._client.lookup(place.parent, place.name))
+        return found and await self._seen(place.parent, place.name, found)
 
     async def entries(self, directory: Attributes, path: bytes) -> AsyncIterator[DirectoryEntry]:
         """The entries of a directory but `.` and `..`, in its own order."""
         require(directory, self.caller, READ, path)
         async for entry in entries_of(self._client, directory.inode):
-            yield entry
+            if is_history(directory.inode):
+                seen = await self._seen(directory.inode, entry.name, entry.attributes)
+                yield replace(entry, attributes=seen)
+            else:
+                yield entry
+
+    async def _seen(self, directory: int, name: bytes, found: Attributes) -> Attributes:
+        return await past.found_in(self._client, self.caller, directory, name, found)
 
     async def is_within(self, at: int, inode: int) -> bool:
         """Whether the directory `at` is that inode or lies below it."""
@@ -130,12 +142,12 @@ class Tree:
     async def _walk(self, components: list[bytes], follow: bool, path: bytes) -> Attributes:
         if len(path) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG)
-        at = await self._top()
+        at = await past.as_now(self._client, self.caller, await self._top())
         rest, links = components[::-1], 0
         while rest:
             self._enter(at, path)
             name = rest.pop()
-            found = await self._lookup(at.inode, name)
+            found = await self._seen(at.inode, name, await self._lookup(at.inode, name))
             if stat.S_ISLNK(found.mode) and (rest or follow):
                 links += 1
                 if links > LINKS_MAX:
@@ -143,7 +155,7 @@ class Tree:
                 target = await self._client.read_link(found.inode)
                 rest += _components(target)[::-1]
                 if target.startswith(b"/"):
-                    found = await self._client.attributes(self._root or self._client.root_inode)
+                    found = await past.as_now(self._client, self.caller, await self._top())
                 else:
                     found = at
             at = found

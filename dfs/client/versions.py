@@ -15,7 +15,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from dfs.client import Client, snapshots
+from dfs.client import Client, past, snapshots
 from dfs.client.paging import entries_of
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
@@ -107,6 +107,7 @@ async def by_trails(
             then = await client.in_snapshot(snapshot.root, inode)
             if (found := await _file(Tree(client, ROOT, then), name)) is None:
                 continue
+            found = await past.as_now(client, caller, found)
             if not top and caller.uid in (0, found.uid):
                 return Frozen(snapshot, found)
             for place in (one for one in trails if one.name and may(found, caller, READ)):

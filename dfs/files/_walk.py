@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dfs._depth_first import DepthFirst
+from dfs.client import past
 from dfs.client.tree import require
 from dfs.errors import ignoring
 from dfs.messages.common import Attributes
@@ -45,7 +46,10 @@ async def entries(
     """Yield what is in a folder, hidden names included. Raises EACCES."""
     require(folder, files.caller, READ | EXECUTE, b"")
     async for entry in files.listed(folder.inode, stand_ins=stand_ins):
-        yield Item(folder.inode, entry.name, entry.attributes)
+        place = folder.inode, entry.name
+        yield Item(
+            *place, await past.found_in(files.client, files.caller, *place, entry.attributes)
+        )
 
 
 class Walk(DepthFirst[Item]):

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 
 import trio
 
-from dfs.client import Client, OpenFile
+from dfs.client import Client, OpenFile, past
 from dfs.client.shards.crossings import must_be_usable
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
@@ -181,7 +181,8 @@ class Files:
         if above is None or not may(above, self.caller, EXECUTE):
             await self.acting(directory, EXECUTE)
         with ignoring(errno.ENOENT):
-            return await self.client.lookup(directory, name)
+            found = await self.client.lookup(directory, name)
+            return await past.found_in(self.client, self.caller, directory, name, found)
         return None
 
     def listed(
@@ -392,13 +393,17 @@ class Files:
 
     async def open(self, inode: int) -> OpenFile:
         """Open a file for reading. Raises EACCES, ENOENT."""
-        require(await self.client.attributes(inode), self.caller, READ, b"")
+        await self._must_read(inode)
         return await self.client.open_file(inode, self.caller, write=False)
 
     async def contents(self, inode: int) -> bytes | None:
         """All bytes of a small file if they are cached, else None. Raises EACCES, ENOENT."""
-        require(await self.client.attributes(inode), self.caller, READ, b"")
+        await self._must_read(inode)
         return self.client.known_contents(inode)
+
+    async def _must_read(self, inode: int) -> None:
+        found = await past.as_now(self.client, self.caller, await self.client.attributes(inode))
+        require(found, self.caller, READ, b"")
 
     async def read_all(self, inode: int) -> bytes:
         """The bytes of a small file."""

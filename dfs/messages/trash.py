@@ -88,6 +88,7 @@ class LostNames(Message, tag=262):
     complete: bool
     after: bytes = b""  # for the next page; an older leader leaves it to the last name
     arrived_ns: int = 0  # since when `place` has been `below`; only for a request with a `name`
+    closed_until_ns: int = 0  # the caller sees no earlier losses of others; also only with a `name`
 
 
 class FindLosses(Message, tag=337):

@@ -48,6 +48,14 @@ def may(subject: Owned, caller: Credentials, want: int) -> bool:
     return mode & want == want
 
 
+def still_allows(later: Owned, caller: Credentials, want: int) -> bool:
+    """Whether the permissions of another time let the caller into a file's past.
+
+    They never keep out their owner, who could change them.
+    """
+    return owns(later, caller) or may(later, caller, want)
+
+
 def in_group(caller: Credentials, gid: int) -> bool:
     """Whether the group is the caller's own or one of its supplementary groups."""
     return caller.gid == gid or gid in caller.groups

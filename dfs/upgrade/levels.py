@@ -116,6 +116,8 @@ DUMP_CHANGES = 21  # the level from which files of changes continue a large dump
 REMAINS = 22  # the level from which the masters keep what a silent mount needs to go on
 PLAIN_NAMES = 22  # the level from which the masters refuse plain names in encrypted folders
 ERASED_INODES = 22  # the level from which the masters keep the numbers of erased inodes
+CLOSED_PAST = 22  # the level from which opening a directory does not open its trash
+OWN_RETENTION = 22  # the level from which a removed tree prolongs only the names that went with it
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

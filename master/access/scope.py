@@ -125,9 +125,16 @@ class Scope:
     def require_data(self, number: int) -> Inode:
         """Like `require`, for a file that the credential may open."""
         inode = self.require(number)
-        if not rights.may_read_data(self.credential, inode):
+        states = inode, *self._later(inode)
+        if not all(rights.may_read_data(self.credential, one) for one in states):
             raise refusal(errno.EACCES, f"inode {number}")
         return inode
+
+    def _later(self, inode: Inode) -> list[Inode]:
+        """Return the present state of a snapshot's inode, if that binds the credential."""
+        is_bound = self.limits_users and is_history(inode.number)
+        now = find_inode(self.tables, present_of(inode.number)) if is_bound else None
+        return [] if now is None or rights.can_be_owner(self.credential, now) else [now]
 
     def reaches(self, number: int) -> bool:
         if not self.limits_users:
@@ -198,6 +205,10 @@ class Scope:
             passed.add(number)
             directory = find_inode(tables, number)
             if directory is None or not rights.permits(self.credential, directory, EXECUTE):
+                return False
+            if not all(
+                rights.permits(self.credential, one, EXECUTE) for one in self._later(directory)
+            ):
                 return False
             if present_of(number) == self.volume or rights.can_be_owner(self.credential, directory):
                 return True

@@ -15,7 +15,7 @@ from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.past import starting_with
 from master.state import evictions, name_ages, trash_usage
-from master.state.trash import Lost, records, trees
+from master.state.trash import Lost, openings, records, trees
 from master.state.trash_usage import Share
 from master.tables import SETTINGS
 
@@ -25,6 +25,7 @@ _OF_DIRECTORIES: tuple[tuple[bytes, Callable[[bytes], object]], ...] = (
     (trees.REMOVALS, trees.Removals.decode),
     (trees.RESTORED, trees.Restored.decode),
     (trees.ARRIVALS, records.decode_number),
+    (openings.OPENINGS, openings.decode),
 )
 
 

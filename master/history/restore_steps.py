@@ -31,7 +31,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES
-from master.history._private import Sight, sight
+from master.history._private import Sight, has_been_closed, sight
 from master.history._restore_names import RestoreNames
 from master.history.restore_choice import Choice, Scope, choose, is_needed
 from master.state import trash
@@ -123,6 +123,8 @@ class StepWork:
             elif choice is not None and not may_read:
                 self.missing.append(Missing(b"", Why.REFUSED, errno.EACCES))
                 return [], None
+            elif choice is not None and self._is_closed(source.number, name, choice):
+                self.missing.append(Missing(name, Why.REFUSED, errno.EACCES))
             elif choice is not None and self._is_due(step, scope, name, choice, present):
                 command = RestoreName(
                     directory=source.number,
@@ -236,6 +238,10 @@ class StepWork:
         is_within = lost.lost_ns >= self.asked.earliest_ns and self._sight.includes(lost)
         return is_within and may_see(self.tables, lost, self.asked.caller)
 
+    def _is_closed(self, holder: int, name: bytes, choice: Choice) -> bool:
+        found = choice.id, choice.lost
+        return has_been_closed(self.tables, self.asked.caller, holder, name, found)
+
     def _born_ns(self, number: int) -> int:
         inode = find_inode(self.tables, number)
         return 0 if inode is None else inode.btime_ns
@@ -292,6 +298,9 @@ class StepWork:
             return []
         if choice.lost.note:
             self.missing.append(Missing(name, Why.EVICTED))
+            return []
+        if self._is_closed(file.number, b"", choice):
+            self.missing.append(Missing(name, Why.REFUSED, errno.EACCES))
             return []
         if self._leaves_in_doubt(scope, name, choice):
             return []

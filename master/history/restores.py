@@ -33,7 +33,7 @@ from dfs.messages.trash import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
-from master.history._private import sight
+from master.history._private import has_been_closed, sight
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases
@@ -76,6 +76,9 @@ class Restores:
         holders = (asked.directory,) if asked.name else (asked.directory, asked.to_directory)
         visible = sight(self._tables, asked.caller, *holders)
         if (lost := dict(versions).get(asked.id)) is not None and visible.includes(lost):
+            place = asked.directory, asked.name
+            if has_been_closed(self._tables, asked.caller, *place, (asked.id, lost)):
+                raise os_failure(errno.EACCES, f"the versions of name {asked.to_name!r}")
             await self._restore_one(asked, lost)
             asked = replace(asked, inode=lost.inode, lost_ns=lost.lost_ns)
         elif not self._is_back(asked):  # a leader may have begun this, and then lost its leadership

@@ -41,7 +41,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
-from master.history._private import Sight, sight
+from master.history._private import Sight, has_been_closed, sight
 from master.history.restore_steps import Restoring as Restoring
 from master.history.restore_steps import entries, may_see
 from master.history.restores import Restores
@@ -99,7 +99,9 @@ class Trash:
         if message.name is not None:
             found = trash.of_name(self._tables, message.directory, message.name, notes=True)
             arrived_ns = self._arrived_ns(message)
-            return LostNames(tuple(shown(message.name, found)), True, arrived_ns=arrived_ns)
+            closed_ns = sight(self._tables, message.caller, message.directory).closed_until_ns
+            names = list(shown(message.name, found))
+            return LostNames(tuple(names), True, arrived_ns=arrived_ns, closed_until_ns=closed_ns)
         names, after, seen = list[LostName](), b"", 0
         lost = trash.in_directory(self._tables, message.directory, message.after, notes=True)
         for name, versions in groupby(lost, key=lambda one: one[0]):
@@ -187,6 +189,10 @@ class Trash:
         if lost is None or not sight(self._tables, asked.caller, asked.directory).includes(lost):
             raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
         self._require(lost.inode, asked.caller, READ)
+        if has_been_closed(
+            self._tables, asked.caller, asked.directory, asked.name, (asked.id, lost)
+        ):
+            raise os_failure(errno.EACCES, f"the versions of name {asked.name!r}")
         if trash.is_kept(self._tables, lost.inode):
             await self._leases.propose(WakeKept(lost.inode))
         return Done()

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from dfs.client import past
 from dfs.gateway.common import _tag_readers, rights
 from dfs.gateway.s3.api import routing
 from dfs.gateway.s3.api.call import Call
@@ -14,9 +15,14 @@ from dfs.gateway.s3.store import _object_grants
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.web.call import API
 from dfs.gateway.web.routes import ROUTES
+from fuse.past import Past
+from master.history import trash
 from master.history._private import Sight
 from master.history.snapshots import view
+from master.state.trash import openings
 from tests.access import routes
+from tests.access.past_world import PastWorld
+from tests.access.rig import Rig
 from tests.access.world import World
 from tests.gateway.web.site import on_site
 
@@ -47,6 +53,27 @@ def test_every_way_in_agrees_with_the_model(tmp_path, seed):
     assert differences(tmp_path, seed)[:3] == []
 
 
+def differences_in_the_past(directory, seed):
+    found = []
+
+    async def work(site):
+        await (rig := Rig(site)).begin()
+        await (world := PastWorld(rig, Random(seed))).begin()
+        for _ in range(ROUNDS):
+            for _ in range(CHANGES):
+                await world.change()
+            await world.try_all()
+        found.extend(world.differences)
+
+    on_site(directory, work, chunkservers=1)
+    return found
+
+
+@pytest.mark.seeds(1)
+def test_the_past_is_for_who_could_read_it_then_and_may_now(tmp_path, seed):
+    assert differences_in_the_past(tmp_path, seed)[:1] == []
+
+
 def test_every_route_is_known():
     tables = routes.READING, routes.WRITING, routes.ALIKE, routes.WITHOUT_FILES
     known = {route for table in tables for route in routes.listed(table)}
@@ -73,6 +100,14 @@ async def admitting_readers(_buckets, _bucket):
     return Admitted(READ, {})
 
 
+async def as_then(_client, _caller, then):
+    return then
+
+
+async def always(*_):
+    return True
+
+
 MUTANTS = {
     "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
     "s3-path": ("s3", Call, "_must_reach_bucket", nothing),
@@ -83,6 +118,14 @@ MUTANTS = {
     "trash": ("trash", Sight, "includes", lambda *_: True),
     "versions": ("versions", Sight, "includes", lambda *_: True),
     "snapshots": ("snapshots", view._Snapshot, "_is_private", lambda *_: False),
+    "past-mount": ("past mount", Past, "must_permit", nothing),
+    "past-library": ("past library", past, "as_now", as_then),
+    "past-commands": ("past commands", past, "_successors", lambda *_: []),
+    "past-moved": ("past library", past, "_reaches", always),
+    "past-trash": ("past trash", trash, "has_been_closed", lambda *_: False),
+    "past-rest": ("past rest", openings, "barriers", lambda *_: []),
+    "past-s3": ("past s3", Call, "is_readable", lambda *_: True),
+    "past-s3-opened": ("past s3", openings, "barriers", lambda *_: []),
 }
 
 
@@ -93,6 +136,7 @@ def test_a_mutant_of_each_way_is_found(tmp_path, monkeypatch, name):
     monkeypatch.setattr(*fault)
     for seed in range(SEEDS_FOR_MUTANTS):
         (directory := tmp_path / str(seed)).mkdir()
-        if any(one[0] == way for one in differences(directory, seed)):
+        find = differences_in_the_past if way.startswith("past") else differences
+        if any(one[0] == way for one in find(directory, seed)):
             return
     pytest.fail(f"no seed shows the fault in {way}")

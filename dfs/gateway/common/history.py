@@ -18,7 +18,7 @@ from posixpath import splitext
 
 from msgspec.structs import replace
 
-from dfs.client import Client, OpenFile, origin, versions
+from dfs.client import Client, OpenFile, origin, past, versions
 from dfs.client.paging import Pages
 from dfs.client.tree import require
 from dfs.errors import NO_SNAPSHOT, Failure, ignoring, os_failure
@@ -324,7 +324,8 @@ class History:
         if isinstance(version, InSnapshot):
             if await self._in(version.snapshot, version.name) is None:
                 raise os_failure(errno.EACCES)
-            require(version.attributes, self.caller, READ, b"")
+            found = await past.as_now(self._client, self.caller, version.attributes)
+            require(found, self.caller, READ, b"")
             return await self._client.open_file(version.attributes.inode, self.caller, write=False)
         if not stat.S_ISREG(version.lost.mode):
             raise os_failure(errno.EISDIR if stat.S_ISDIR(version.lost.mode) else errno.EOPNOTSUPP)
@@ -367,7 +368,7 @@ class History:
             found = await self._entry(at.inode, step) if is_open else None
             if found is None:
                 return None
-            at = found
+            at = await past.found_in(self._client, self.caller, at.inode, step, found)
         is_reached = self._right.top in passed and stat.S_ISREG(at.mode)
         return InSnapshot(name, snapshot, at) if is_reached else None
 

@@ -18,12 +18,12 @@ from master.state.commands import EvictLost, ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
-from master.state.trash import records, trees
+from master.state.trash import openings, records, trees
 from master.state.trash.records import DAYS_MAX, KEEPS, LOOKS_AT, MANY, TREES_LEVEL, Lost, Note
 from master.tables import ORPHANS, SETTINGS, Tables
 
 # Records that stand under a directory's number, and go with it.
-OF_DIRECTORY = (KEEPS, trees.REMOVALS, trees.RESTORED, trees.ARRIVALS)
+OF_DIRECTORY = (KEEPS, trees.REMOVALS, trees.RESTORED, trees.ARRIVALS, openings.OPENINGS)
 
 
 def keep(transaction: Transaction, inode: Inode, places: tuple[bytes, ...] = ()) -> None:

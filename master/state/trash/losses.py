@@ -19,7 +19,17 @@ from itertools import product
 from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
-from dfs.messages.operations import CREATING, Keep, QuotaState, RemoveDirectory, Rename, Unlink
+from dfs.messages.operations import (
+    CREATING,
+    Keep,
+    QuotaState,
+    RemoveDirectory,
+    RemoveXattr,
+    Rename,
+    SetAttributes,
+    SetXattr,
+    Unlink,
+)
 from dfs.messages.trash import How
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import (
@@ -34,13 +44,14 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
-from dfs.upgrade.levels import IDENTITY
+from dfs.upgrade.levels import CLOSED_PAST, IDENTITY
 from master.state import copy_moves, name_ages, quota_use, trash_usage, volumes
+from master.state.commands import RestoreName
 from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
-from master.state.trash import records, trees, versions
+from master.state.trash import openings, records, trees, versions
 from master.state.trash.records import (
     DAY_NS,
     DAYS_MAX,
@@ -61,6 +72,7 @@ LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with anot
 BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
 BACKDATED_MAX_NS = 600 * 10**9  # for what a credential loses
 BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
+_OPENING = (SetAttributes, SetXattr, RemoveXattr, Rename, RestoreName)
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 _Left = tuple[bytes, int, int]  # a key of `dentries`, with the inode and the cookie that it had
@@ -70,6 +82,8 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
     if transaction.level < LEVEL or type(transaction.operation) in CREATING:
         return
+    if type(transaction.operation) in _OPENING and transaction.level >= CLOSED_PAST:
+        openings.follow(transaction.tables, changes, _lost_ns(transaction) or transaction.now_ns)
     keeps_sizes = type(transaction.operation) in (Unlink, Rename)
     emptied = [] if keeps_sizes else _emptied(transaction, changes)
     if DENTRIES in changes:

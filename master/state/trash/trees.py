@@ -8,9 +8,10 @@ program listed the top directory, and says so (`RemoveDirectory.began_ns`). Othe
 began with the last run of removals in the tree that has no gap longer than `RUN_GAP_NS`.
 
 **For how long.** A removed directory ends no earlier than any record that it holds. A record that
-is due gets the end of the removed directories above it (`kept_until`). So all of a tree ends
-together, and removing a directory costs the same for any size. A restored directory passes its end
-on in the same way, so an unfinished restore can be finished as long as it could have been begun.
+is due gets the end of the removed directories above it (`kept_until`), unless it was lost more
+than `PART_NS` before their removal began. So all of a tree ends together, and removing a directory
+costs the same for any size. A restored directory passes its end on in the same way, so an
+unfinished restore can be finished as long as it could have been begun.
 
 Records are in `settings`, from level 3 on. They begin with the byte of their format, 1, and go with
 their directory. `#` is a number of 64 bits:
@@ -28,8 +29,10 @@ from typing import NamedTuple
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import FORMAT, Inode, fields_of, key, key_number
+from dfs.namespace.records import FORMAT, TIME_MIN_NS, Inode, fields_of, key, key_number
 from dfs.namespace.tables import INODES, Readable
+from dfs.upgrade.levels import OWN_RETENTION
+from master.state.level import level_at_least
 from master.state.trash import records
 from master.state.trash.records import DAY_NS, Lost
 from master.tables import SETTINGS, Tables
@@ -85,13 +88,19 @@ class Restored(NamedTuple):
 
 
 class Extension(NamedTuple):
-    """The records of one holder with an id below `until_id` are kept until `ends_ns` at least."""
+    """The records of one holder with an id below `until_id` are kept for longer.
 
-    ends_ns: int = 0
+    Each of `ends` has the earliest loss that it concerns, and until when that is kept at least.
+    """
+
+    ends: tuple[tuple[int, int], ...] = ()
     until_id: int = 0
 
     def end_of(self, id: int, lost: Lost) -> int:
-        return max(lost.ends_ns, self.ends_ns if id < self.until_id else 0)
+        ends = self.ends if id < self.until_id else ()
+        return max(
+            [lost.ends_ns, *(end_ns for since_ns, end_ns in ends if lost.lost_ns >= since_ns)]
+        )
 
 
 # -- looking
@@ -120,22 +129,27 @@ def kept_until(tables: Readable, at: bytes, lost: Lost) -> int:
 
 def extension(tables: Readable, holder: int) -> Extension:
     """Return what the records of a directory or an emptied file get from those above them."""
-    lost_ns = ends_ns = 0
+    above = list[tuple[int, int, int]]()  # when each removal began, was done, and ends
     number, id, until_id = holder, 0, 0
     for _ in range(PATH_MAX_BYTES):  # a damaged state may have a loop
         found = _removal_of(tables, number)
         if found is None:
             break
         at, lost = found
-        lost_ns, ends_ns = max(lost_ns, lost.lost_ns), max(ends_ns, lost.ends_ns)
+        above.append((began_ns(tables, lost), lost.lost_ns, lost.ends_ns))
         number, id, until_id = key_number(at), records.id_of(at), 2**64
     back = restored(tables, number)
     if back is not None and id < back.until_id:
-        lost_ns, ends_ns = max(lost_ns, back.lost_ns), max(ends_ns, back.ends_ns)
+        since_ns = min(back.since_ns, back.earlier_since_ns or back.since_ns)
+        above.append((since_ns, back.lost_ns, back.ends_ns))
         until_id = until_id or back.until_id
-    if not ends_ns:
+    if not any(ends_ns for _, _, ends_ns in above):
         return Extension()
-    return Extension(min(ends_ns, lost_ns + records.days_of(tables, holder) * DAY_NS), until_id)
+    if not level_at_least(tables, OWN_RETENTION):
+        above = [(TIME_MIN_NS, max(one[1] for one in above), max(one[2] for one in above))]
+    kept_ns = records.days_of(tables, holder) * DAY_NS
+    ends = ((since - PART_NS, min(end, done + kept_ns)) for since, done, end in above)
+    return Extension(tuple(ends), until_id)
 
 
 def _removal_of(tables: Readable, inode: int) -> tuple[bytes, Lost] | None:

@@ -102,7 +102,19 @@ def test_a_tree_comes_back_from_a_snapshot(
         os.pwrite(file, b"changed", M)
     run("rm", "-rf", tree / "d")
     run("diff", "-r", tmp_path / "tree", old)
-    assert os.readlink(old.parent) == f"../../.snapshots/one/{sides[1].name}"
+    run("cp", "-a", old.parent, tmp_path / "backup")  # it is a directory, and no link
+    run("diff", "-r", tmp_path / "tree", tmp_path / "backup" / "tree")
+    assert os.listdir(old.parent.parent) == ["one"]
+    by_root = sides[1].parent / ".snapshots" / "one" / sides[1].name / "tree" / "d"
+    with in_directory(by_root):  # the kernel must not take the two paths for a move
+        assert sorted(os.listdir(old / "d")) == ["e", "link", "small"]
+        assert Path.cwd() == by_root
+    fails(errno.EROFS, (old.parent / "new").mkdir)
+    fails(errno.EROFS, lambda: (old / "d").chmod(0o700))
+    fails(errno.EROFS, lambda: (old / "d").rename(old / "other"))
+    fails(errno.EROFS, (old / "d" / "e").rmdir)
+    fails(errno.EROFS, lambda: os.setxattr(old / "d", "user.a", b""))
+    assert os.statvfs(old).f_blocks
 
     fails(errno.EROFS, lambda: os.open(old / "large", os.O_WRONLY))
     fails(errno.EROFS, lambda: os.open(old / "large", os.O_RDONLY | os.O_TRUNC))
@@ -123,6 +135,32 @@ def test_a_tree_comes_back_from_a_snapshot(
     assert not old.exists()
     run("diff", "-r", tmp_path / "tree", tree)
     run("cmp", tree / "large", sides[0] / "clone")
+
+
+def test_closing_a_file_closes_its_past_on_other_mounts(sides: Sides, operator: Operator) -> None:
+    names = "salaries", "letters/doctor"
+    (sides[0] / "letters").mkdir()
+    for name in names:
+        (sides[0] / name).write_text("secret")
+    operator.take("one")
+    tops = sides[1] / ".snapshots" / "one", sides[1].parent / ".snapshots" / "one" / sides[1].name
+
+    def readable() -> list[bool]:
+        def is_read(top: Path, name: str) -> bool:
+            assert (top / name).read_text()  # the kernel keeps what it may
+            bob = {"user": 1002, "group": 1002, "extra_groups": [], "capture_output": True}
+            with in_directory(top):
+                return subprocess.run(["cat", name], check=False, **bob).returncode == 0
+
+        return [is_read(top, name) for top in tops for name in names]
+
+    assert all(readable())
+    (sides[0] / "salaries").chmod(0o600)
+    (sides[0] / "letters").chmod(0o700)
+    assert not any(readable())
+    assert (tops[0] / "salaries").stat().st_mode & 0o777 == 0o644  # for a restore
+    (sides[0] / "salaries").chmod(0o644)
+    assert readable() == [True, False] * 2
 
 
 def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
@@ -185,8 +223,8 @@ def test_users_have_the_rights_that_they_had(sides: Sides, operator: Operator) -
 def test_file_handles_are_good_until_the_removal(sides: Sides, operator: Operator) -> None:
     (sides[0] / "file").write_bytes(b"old")
     operator.take("one")
-    old = sides[0] / ".snapshots" / "one"
-    of_file, of_directory = handle_of(old / "file"), handle_of((old / "file").resolve().parent)
+    old = sides[0].parent / ".snapshots" / "one" / sides[0].name
+    of_file, of_directory = handle_of(old / "file"), handle_of(old)
     with os.fdopen(open_by(of_file, sides[1]), "rb") as file:
         assert file.read() == b"old"
     # The kernel has to find a directory's path in listings, unless it has kept `.snapshots`.

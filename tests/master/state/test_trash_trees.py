@@ -126,6 +126,17 @@ def test_a_directory_that_keeps_less_is_named(state: Trees) -> None:
     assert state.contents(state.inode("top")) == WHOLE | {"sub": {}}
 
 
+def test_a_name_that_was_lost_long_before_its_directory_ends_in_its_own_time(state: Trees) -> None:
+    top = state.inode("top")
+    state.wait(2 * DAY_NS)
+    state.remove(b"a", top)
+    state.wait(28 * DAY_NS)
+    state.remove_tree(ROOT_INODE, b"top")
+    state.wait(17 * DAY_NS)
+    assert [len(trash.of_name(state.tables, top, name)) for name in (b"a", b"b")] == [0, 1]
+    assert_all_ends(state)
+
+
 def test_a_removal_that_took_too_long_is_named(state: Trees) -> None:
     state.remove_tree(ROOT_INODE, b"top", step_ns=HOUR_NS // 2)
     assert state.restore(ROOT_INODE, b"top") == {b"top": Why.SLOW}

@@ -7,17 +7,39 @@ from collections.abc import Iterable
 
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.keys import Identity
+from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.sections import raw
 from dfs.gateway.s3.store.versions import Version
 from dfs.messages.common import ROOT
+from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace.permissions import EXECUTE, READ, may
 
 
 async def versions_shown(call: Call, key: str) -> list[Version]:
-    """The old versions of a key, if the caller may know of them."""
+    """The old versions of a key, if the caller may know of them.
+
+    As in the trash, opening a directory does not open what was lost in it before.
+    """
     kept = await call.parts.versions.of_key(call.bucket, key)
     owners = (version.found.attributes.uid for version in kept)
-    return kept if kept and await may_list(call, key, owners) else []
+    if not kept or not await may_list(call, key, owners):
+        return []
+    if not call.bucket.as_mounted or call.identity.uid in (0, call.bucket.owner):
+        return kept
+    files = call.parts.objects.files(Identity(ROOT))
+    if (directory := await files.descend(call.bucket.directory, split(key)[0][:-1])) is None:
+        return kept  # `may_list` has admitted only owners
+    asked = ListLost(directory, call.identity.credentials, split(key)[0][-1])
+    closed_ns = (await files.client.cluster_call(asked, LostNames)).closed_until_ns
+    current = await call.parts.objects.find(files, call.bucket, key)
+    # A version was lost when the next one was made. The time of a copy is that of its original.
+    newer = [(current or kept[0].found).attributes, *(one.found.attributes for one in kept)]
+    return [
+        one
+        for one, after in zip(kept, newer, strict=False)
+        if min(after.btime_ns, after.mtime_ns) >= closed_ns
+        or one.found.attributes.uid == call.identity.uid
+    ]
 
 
 async def may_list(call: Call, key: str, owners: Iterable[int]) -> bool:

@@ -47,12 +47,14 @@ async def look_up(call: Call, key: str, version_id: str) -> tuple[Found | None, 
                 fields = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
                 raise _Deleted("NoSuchKey", f"{key!r} was deleted", fields)
         return current, False
-    for version in await versions_shown(call, key):
+    shown = await versions_shown(call, key)
+    for version in shown:
         if version.id == version_id:
             if version.is_marker:
                 fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
                 raise _Deleted("MethodNotAllowed", "that version is a delete marker", fields)
-            if current is not None and not call.is_readable(current):
+            last = current or next(one.found for one in shown if not one.is_marker)
+            if not call.is_readable(last):
                 raise S3Error("AccessDenied", f"you may not read {key!r}")
             return version.found, True
     return None, False
