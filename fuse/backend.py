@@ -184,6 +184,10 @@ class Backend(Protocol):
         """The storage class of what has the name; 0 if nothing has; None if that is not known."""
         ...
 
+    def known_xattr(self, inode: int, name: bytes) -> bytes | None:
+        """An extended attribute as root reads it; b"" if there is none; None if not known."""
+        ...
+
     def known_row(self, inode: int) -> Attributes | None:
         """Like `known_attributes`, but without unflushed data, which is faster."""
         ...

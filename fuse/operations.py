@@ -83,6 +83,7 @@ from fuse.own_keys import OwnKeys
 from fuse.past import Past, original
 from fuse.removals import Removals
 from fuse.root import Root
+from fuse.s3_versions import S3Versions
 from fuse.set_id_credentials import SetIdCredentials
 from fuse.sizes import Change
 from fuse.space import MountSpace
@@ -139,6 +140,7 @@ class Operations(pyfuse3.Operations):
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
         self._own_keys = OwnKeys(backend)
+        self._s3_versions = S3Versions(backend, root)
         self._name_races = NameRaces(backend, kernel_cache)
         self._past = Past(cast("Client", backend))  # no other backend has snapshots
         self._next_directory = 1
@@ -285,6 +287,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         read_only.check_inode(parent_inode)
+        await self._s3_versions.must_be_free_at(parent_inode, name, ctx.uid)
         self._removals.removing(ctx.pid)
         await self._files.note_locked_at(self._backend, parent_inode, name)
         await self._own_keys.vacating((parent_inode, name))
@@ -324,6 +327,7 @@ class Operations(pyfuse3.Operations):
             await self._must_be_real(parent_inode_new, name_new)
         old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
         for place in (old, new):
+            await self._s3_versions.must_be_free_at(*place, ctx.uid)
             await self._files.note_locked_at(self._backend, *place)
         caller = await callers.displacer_of(ctx, self._backend, old, new)
         operation = Rename(parent_inode_old, name_old, parent_inode_new, name_new, flags, caller)
@@ -377,6 +381,8 @@ class Operations(pyfuse3.Operations):
         operation = changes_of(inode, attr, fields, now=now, through_handle=by_handle, ctx=ctx)
         operation = self._credentials.setting(operation)
         try:
+            if operation.size_bytes is not None and not by_handle:
+                await self._s3_versions.must_be_free(inode, ctx.uid)
             if callers.needs_groups(ctx, operation.mode, operation.gid):
                 groups = () if operation.gid is None else (operation.gid,)
                 caller = await callers.permitted_caller_of(ctx, self._backend, inode, *groups)
@@ -766,6 +772,8 @@ class Operations(pyfuse3.Operations):
         truncates, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
         try:
             check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
+            if write or truncates:
+                await self._s3_versions.must_be_free(inode, ctx.uid)
             if truncates:
                 await self._files.settle(inode)
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)

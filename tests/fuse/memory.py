@@ -253,6 +253,9 @@ class MemoryClient:
     def known_class(self, directory: int, name: bytes) -> int | None:
         return None
 
+    def known_xattr(self, inode: int, name: bytes) -> bytes | None:
+        return b""
+
     def known_row(self, inode: int) -> Attributes | None:
         return None
 

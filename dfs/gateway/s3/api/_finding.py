@@ -53,6 +53,8 @@ async def look_up(call: Call, key: str, version_id: str) -> tuple[Found | None, 
             if version.is_marker:
                 fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
                 raise _Deleted("MethodNotAllowed", "that version is a delete marker", fields)
+            if version_id != NULL and version.found.is_rewritten:  # through another hard link
+                break
             last = current or next(one.found for one in shown if not one.is_marker)
             if not call.is_readable(last):
                 raise S3Error("AccessDenied", f"you may not read {key!r}")

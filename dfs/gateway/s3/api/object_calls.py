@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import unquote, unquote_plus
 
 from dfs.errors import Failure
+from dfs.files.content import ChangedError
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
 from dfs.gateway.s3.api._finding import find_allowed, look_up, note_use_of_version
@@ -33,6 +34,7 @@ from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import OF_OTHERS, Rules
 from dfs.gateway.s3.store.record import Found, Grant, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
+from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
@@ -102,7 +104,10 @@ async def _of_present_version(call: Call, found: Found) -> Response:
     """The answer for a plain file, which a mount may be writing to."""
 
     def answer(file: Attributes) -> tuple[Response, int, int]:
-        return described(call, replace(found, attributes=file))
+        present = replace(found, attributes=file)
+        if call.version_id not in ("", NULL) and present.is_rewritten:
+            raise ChangedError
+        return described(call, present)
 
     version = await call.parts.objects.version(call.files, found, lambda file: answer(file)[1:])
     try:

@@ -5,7 +5,8 @@ object.
 
 The ETag and the checksums belong to one inode with one `data_version`. If a mount has written to
 the file since, or copied it with its attributes, they do not count. The ETag is then made from
-inode and version, and changes with them.
+inode and version, and changes with them. A version id ends with the first change of its file's
+bytes, which is then the version `null`.
 
 The description of the encryption also holds for copies of the file. A copy with the same time of
 its last change has the same bytes. For other files the bytes have to be examined (`restored`).
@@ -142,6 +143,18 @@ class Found:
     record: Record
     promotions: int = 0  # of the site, for the ETag of a file that a mount has written
 
+    def __post_init__(self) -> None:
+        if self.record.id and self.is_rewritten:
+            self.record.id = ""
+
+    @property
+    def is_rewritten(self) -> bool:
+        """Whether the file for which the record was made has got other bytes since."""
+        file, record = self.attributes, self.record
+        return file.inode == record.inode and not is_as_recorded(
+            file, file.inode, record.version, 0
+        )
+
     @property
     def stamp(self) -> Stamp:
         return stamp_of(self.attributes)
@@ -195,7 +208,8 @@ def of_restored(
 ) -> bytes:
     """The record for a file that gets the bytes which it had `then`, with the record `own`.
 
-    The object is as it was. If there is a `present` one, its grants, version id and lock stay.
+    The object is as it was. If there is a `present` one, its grants and lock stay. A version
+    id never passes to other bytes.
     """
     found, now = Found("", 0, b"", then, decode(own), promotions), decode(present)
     record = found.handed_on()
@@ -203,5 +217,6 @@ def of_restored(
         record.belongs_to(file)
     if present:
         record.acl, record.bucket = now.acl, now.bucket
-    record.id, record.lock = now.id, now.lock
+    is_unchanged = (now.inode, now.version) == stamp_of(file)
+    record.id, record.lock = now.id if is_unchanged else "", now.lock
     return record.encode()
