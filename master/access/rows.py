@@ -149,8 +149,8 @@ def _for_user(scope: Scope, wanted: Wanted) -> Wanted:
     inode = scope.require_data(wanted.inode) if wanted.contents else scope.require(wanted.inode)
     if not stat.S_ISDIR(inode.mode) or rights.can_be_owner(scope.credential, inode):
         return wanted
-    may_search = rights.permits(scope.credential, inode, EXECUTE)
-    may_list = rights.permits(scope.credential, inode, READ)
+    may_search = scope.permits(inode, EXECUTE)
+    may_list = scope.permits(inode, READ)
     if (wanted.names and not may_search) or (wanted.listing and not (may_list and may_search)):
         raise refusal(errno.EACCES, f"directory {inode.number}")
     if may_search and may_list:
@@ -168,7 +168,7 @@ def _without_secrets(scope: Scope, rows: InodeRows) -> InodeRows:
     """Remove the location and the extended attributes that the credential may not read."""
     if not rows.xattrs and not (rows.location and scope.limits_users):
         return rows
-    may_read = rights.may_read_data(scope.credential, Inode.decode(rows.inode, rows.row))
+    may_read = scope.may_read(Inode.decode(rows.inode, rows.row))
     if rows.xattrs:
         pairs = zip(rows.xattrs[::2], rows.xattrs[1::2], strict=True)
         shown = (pair for pair in pairs if _is_shown(scope, pair[0], may_read=may_read))

@@ -125,16 +125,22 @@ class Scope:
     def require_data(self, number: int) -> Inode:
         """Like `require`, for a file that the credential may open."""
         inode = self.require(number)
-        states = inode, *self._later(inode)
-        if not all(rights.may_read_data(self.credential, one) for one in states):
+        if not self.may_read(inode):
             raise refusal(errno.EACCES, f"inode {number}")
         return inode
 
-    def _later(self, inode: Inode) -> list[Inode]:
-        """Return the present state of a snapshot's inode, if that binds the credential."""
+    def may_read(self, inode: Inode) -> bool:
+        """In a snapshot this also takes the permission of the present, like `permits`."""
+        return all(rights.may_read_data(self.credential, one) for one in self._states(inode))
+
+    def permits(self, inode: Inode, want: int) -> bool:
+        return all(rights.permits(self.credential, one, want) for one in self._states(inode))
+
+    def _states(self, inode: Inode) -> list[Inode]:
+        """Return the inode, and for one of a snapshot its present state if that is binding."""
         is_bound = self.limits_users and is_history(inode.number)
         now = find_inode(self.tables, present_of(inode.number)) if is_bound else None
-        return [] if now is None or rights.can_be_owner(self.credential, now) else [now]
+        return [inode, now] if now and not rights.can_be_owner(self.credential, now) else [inode]
 
     def reaches(self, number: int) -> bool:
         if not self.limits_users:
@@ -204,11 +210,7 @@ class Scope:
         while number not in passed:
             passed.add(number)
             directory = find_inode(tables, number)
-            if directory is None or not rights.permits(self.credential, directory, EXECUTE):
-                return False
-            if not all(
-                rights.permits(self.credential, one, EXECUTE) for one in self._later(directory)
-            ):
+            if directory is None or not self.permits(directory, EXECUTE):
                 return False
             if present_of(number) == self.volume or rights.can_be_owner(self.credential, directory):
                 return True

@@ -124,7 +124,7 @@ async def test_a_read_only_credential_only_reads_and_reports_use(rig: Rig):
 
 
 @case(
-    (Scope.require_data, "if not rights", "if False and rights"),
+    (Scope.require_data, "if not self", "if False and self"),
     (rows._without_secrets, "rows if may_read else", "rows if True else"),
     (rows._is_shown, "return may_read", "return True"),
     (rows._for_user, "neighbours=False, ", ""),
@@ -192,6 +192,23 @@ async def test_a_user_reads_the_files_of_others_in_snapshots_across_a_failover(r
     await snapshots.set_access(rig.client, root_only=True)
     other = await rig.honest(user=ALICE)
     assert await outcome(get(other, b"/.snapshots/one/file")) == "EACCES"
+
+
+@case((Scope._states, "[inode, now] if", "[inode] if"))
+async def test_the_leader_closes_the_past_of_what_has_been_closed(rig: Rig):
+    folder = await mkdir(rig.client, rig.ours, b"letters")
+    file = await put(rig.client, rig.ours, b"salaries", b"secret")
+    slot = slot_of((await take(rig.client, b"one")).root)
+    for inode in (folder, file):
+        await rig.client.perform(ops.SetAttributes(inode, ROOT, mode=0o700))
+    await rig.client.commit()
+    raw = await rig.raw(user=ALICE)
+    await raw.rows(Wanted(in_slot(slot, rig.ours), (b"salaries",)))
+    for wanted in (
+        Wanted(in_slot(slot, file), contents=True),
+        Wanted(in_slot(slot, folder), listing=9),
+    ):
+        assert await outcome(raw.rows(wanted)) == "EACCES"
 
 
 @case()
