@@ -412,6 +412,7 @@ class CachedFiles:
         if file.mappings:
             file.mappings.note_dropping()
         file.rights.is_shared = True
+        file.calls.note_recalled()
         self.on_recalled(file.inode)
         self.start_soon(drop)
         return done

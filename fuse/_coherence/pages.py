@@ -183,7 +183,9 @@ class Pages:
     def may_write_at_once(self, handle: Handle, span: Range = ALL) -> bool:
         """Whether a write in place needs no more than `note_written`."""
         file = self.files.of(handle)
-        if file.calls.is_wanted or file.has_changed_hands or not file.pages.is_idle:
+        if file.calls.is_wanted or file.calls.is_overtaken:
+            return False
+        if file.has_changed_hands or not file.pages.is_idle:
             return False
         if self._may_lack_mapped(handle):  # rule 8
             return False
@@ -243,6 +245,7 @@ class Pages:
                 if not lease.is_owned:
                     file.has_changed_hands = True
                     await lease.own()
+                file.calls.must_not_be_overtaken()
                 await prepare()
                 start = offset
                 if await self._goes_to_end(file, handle, offset, pid, appends=appends):

@@ -9,11 +9,15 @@ A write through the page cache begins with the kernel's question for `security.c
 it has locked or changed a page. A truncation asks the same, but before it takes the inode's lock,
 so a barrier may overtake it. Therefore a question keeps the file for a moment in any case.
 
-Invariant: once a call has ended for which a recall waits, no new one begins before the release.
+Invariants:
+- Once a call has ended for which a recall waits, no new one begins before the release.
+- If another client changes the file amid a stalled call, that call's next part is refused. The
+  kernel then reports a short write.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,6 +25,7 @@ from dataclasses import dataclass
 
 import trio
 
+from dfs.errors import os_failure
 from dfs.runtime.broadcast import Broadcast
 from fuse._coherence.notices import FIRST_LOOK_S, SLOWEST_LOOK_S, Barrier, End, Notices, Sent
 
@@ -50,12 +55,15 @@ class WriteCalls:
         "_barrier",
         "_changed",
         "_events",
+        "_has_parts",
         "_inode",
         "_is_open",
+        "_is_stalled",
         "_kept_out",
         "_notices",
         "_recalls",
         "_resizer",
+        "is_overtaken",
         "requests",
         "user",
         "writer",
@@ -67,6 +75,9 @@ class WriteCalls:
         self.writer = UNKNOWN  # the thread that has sent the last write
         self.requests = 0  # writes in progress
         self._is_open = False  # more requests of a call may follow
+        self._has_parts = False  # the last call has written something
+        self._is_stalled = False  # it has lost its turn since, and still holds the inode's lock
+        self.is_overtaken = False  # another client has got the file since, to change it
         self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
         self._resizer: _Resizer | None = None
         self._recalls = 0  # that wait for the end of a call
@@ -117,6 +128,8 @@ class WriteCalls:
             self._forget_old_questions()
         self._asked[pid] = self._notices.clock.monotonic() + QUESTION_S
         self._is_open = True
+        if pid == self.writer:
+            self._forget_parts()
         self._note_running(pid)  # a question may come without the lock
         self._events += 1
         return is_alone
@@ -126,11 +139,25 @@ class WriteCalls:
         if self._asked:
             self._asked.pop(pid, None)
         self.writer, self._is_open, self._resizer = pid, may_go_on, None
+        self._has_parts = may_go_on
         self._events += 1
 
     def note_run(self) -> None:
         """Questions and writes are answered now without this object."""
         self._is_open, self._resizer = True, None
+
+    def note_recalled(self) -> None:
+        """Another client may change the file from now on."""
+        self.is_overtaken = self._is_stalled
+
+    def must_not_be_overtaken(self) -> None:
+        """Raise EINTR for the next part of a stalled call. Call it once the file is owned."""
+        is_overtaken, self.is_overtaken, self._is_stalled = self.is_overtaken, False, False
+        if is_overtaken:
+            raise os_failure(errno.EINTR, f"inode {self._inode}: another mount has written since")
+
+    def _forget_parts(self) -> None:
+        self._has_parts = self._is_stalled = self.is_overtaken = False
 
     @contextmanager
     def request(self) -> Iterator[None]:
@@ -148,6 +175,7 @@ class WriteCalls:
         """A request of that thread has come that holds the inode's lock, and is no write."""
         self._asked.pop(pid, None)
         self._resizer = None
+        self._forget_parts()
         self._end_call()
 
     def _end_call(self) -> None:
@@ -188,6 +216,7 @@ class WriteCalls:
                 self._forget_old_questions()
                 if pauses == STALLED_PAUSES:
                     log.warning("inode %d: a write has stalled, and loses its turn", self._inode)
+                    self._is_stalled = self._has_parts
                     self._end_call()
         finally:
             self._recalls -= 1

@@ -315,6 +315,7 @@ def test_a_size_arrives_although_the_program_that_has_truncated_never_sleeps(tmp
 
 
 def test_the_kernel_does_not_pass_on_rwf_append(tmp_path):
+    """The mount looks at the system call only if it knows that the file has changed hands."""
     text = """
 from tests.support.syscalls import RWF_APPEND, pwrite_with
 pwrite_with(RWF_APPEND, f, b"mine", 0)

@@ -152,11 +152,15 @@ def test_truncations_that_wait_for_each_others_changed_pages_end_and_lose_no_sto
 
 @pytest.mark.parametrize("others_call", ["read", "write"])
 def test_a_write_that_stalls_between_its_parts_loses_its_turn(tmp_path, expected_logs, others_call):
-    """That takes longer than the leader waits for one answer to a recall."""
+    """That takes longer than the leader waits for one answer to a recall.
+
+    It goes on after a read, and ends early after a write.
+    """
     expected_logs("a write has stalled")
 
     async def story(kernel, other):
-        clock, stalled = kernel.scheduler.clock, trio.Event()
+        clock, errors = kernel.scheduler.clock, []
+        stalled, goes_on, ended = trio.Event(), trio.Event(), trio.Event()
         file, others = await kernel.open(NAME, os.O_RDWR), await other.open(NAME, os.O_RDWR)
 
         async def stall():
@@ -164,7 +168,12 @@ def test_a_write_that_stalls_between_its_parts_loses_its_turn(tmp_path, expected
                 await kernel.connection.ask_for_capability(file._inode.number)
                 await file._write_some_pages(0, b"x" * PAGE)
                 stalled.set()
-                await trio.sleep_forever()
+                await goes_on.wait()
+                try:
+                    await file._write_some_pages(PAGE, b"x" * PAGE)
+                except FUSEError as error:
+                    errors.append(error.errno)
+            ended.set()
 
         kernel.scheduler.spawn(stall)
         await stalled.wait()
@@ -176,6 +185,11 @@ def test_a_write_that_stalls_between_its_parts_loses_its_turn(tmp_path, expected
         )
         await in_thread(other, call)
         assert 2.9 < clock.monotonic() - began < 4
+        goes_on.set()
+        await ended.wait()
+        assert errors == ([] if others_call == "read" else [errno.EINTR])
+        assert await file.pread(PAGE, 1) == (b"x" if others_call == "read" else DATA[PAGE:][:1])
+        await file.pwrite(PAGE, b"the next call")
 
     play(tmp_path, story, CALM, CALM)
 
