@@ -10,6 +10,8 @@ import errno
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
+import trio
+
 from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.access_times import Policy
 from dfs.client.file.runs import Run
@@ -276,3 +278,9 @@ async def found_at(backend: Backend, directory: int, name: bytes) -> Attributes 
     with ignoring(errno.ENOENT):
         return await backend.lookup(directory, name)
     return None
+
+
+async def abandon(file: BackendFile) -> None:
+    """Close a file of which the kernel will not get a handle."""
+    with trio.CancelScope(shield=True):
+        await file.close()

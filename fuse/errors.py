@@ -11,11 +11,12 @@ import errno
 import functools
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypeVar
 
 import pyfuse3
 
 from dfs.errors import Code, Failure
+from dfs.layout import NAME_MAX_BYTES
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -85,3 +86,15 @@ def handler(
             raise pyfuse3.FUSEError(errno.EIO) from None
 
     return guarded
+
+
+def must_fit(name: bytes) -> None:
+    if len(name) > NAME_MAX_BYTES:
+        raise refusal(errno.ENAMETOOLONG)
+
+
+def raise_stale(failure: Failure) -> NoReturn:
+    """Raise the failure of a request that named an inode by its number."""
+    if failure.code is Code.ERRNO and failure.errno == errno.ENOENT:
+        raise refusal(errno.ESTALE) from None
+    raise failure

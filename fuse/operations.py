@@ -21,7 +21,7 @@ import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import NoReturn, TypeVar, cast
+from typing import TypeVar, cast
 
 import pyfuse3
 import trio
@@ -31,7 +31,6 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 from dfs.client import Client
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
-from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -62,7 +61,7 @@ from fuse._decrypting_mounts import before_umask
 from fuse._name_races import NameRaces
 from fuse._refused_attributes import SET_ID_BITS as SET_ID_BITS
 from fuse._refused_attributes import as_the_kernel_checked
-from fuse.backend import Backend, BackendFile
+from fuse.backend import Backend, BackendFile, abandon
 from fuse.calls import (
     fills_pages,
     inode_of_request,
@@ -73,7 +72,7 @@ from fuse.calls import (
 )
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
-from fuse.errors import handler, refusal
+from fuse.errors import handler, must_fit, raise_stale, refusal
 from fuse.flags import MountFlags
 from fuse.handles import Handle, Handles
 from fuse.kernel_cache import KernelCache
@@ -181,7 +180,7 @@ class Operations(pyfuse3.Operations):
     async def lookup(
         self, parent_inode: InodeT, name: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
-        _must_fit(name)
+        must_fit(name)
         if self.root.checks and parent_inode == self.root.inode:
             await self._must_search_root(callers.full_caller_of(ctx))
         if name == b".":
@@ -243,7 +242,7 @@ class Operations(pyfuse3.Operations):
     async def mknod(
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, rdev: int, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
-        _must_fit(name)
+        must_fit(name)
         caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         return await self._make(MakeNode(parent_inode, name, mode, rdev, caller, ctx.umask), ctx)
 
@@ -252,7 +251,7 @@ class Operations(pyfuse3.Operations):
     async def mkdir(
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
-        _must_fit(name)
+        must_fit(name)
         caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
@@ -265,7 +264,7 @@ class Operations(pyfuse3.Operations):
     async def symlink(
         self, parent_inode: InodeT, name: FileNameT, target: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
-        _must_fit(name)
+        must_fit(name)
         return await self._make(
             MakeSymlink(parent_inode, name, target, callers.caller_of(ctx)), ctx
         )
@@ -275,7 +274,7 @@ class Operations(pyfuse3.Operations):
     async def link(
         self, inode: InodeT, new_parent_inode: InodeT, new_name: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
-        _must_fit(new_name)
+        must_fit(new_name)
         caller, first = callers.caller_of(ctx), inode in self._nameless
         made = await self._make(MakeLink(inode, new_parent_inode, new_name, caller, first), ctx)
         self._nameless.discard(inode)
@@ -320,7 +319,7 @@ class Operations(pyfuse3.Operations):
         flags: FlagT,
         ctx: Ctx,
     ) -> None:
-        _must_fit(name_new)
+        must_fit(name_new)
         read_only.check_inode(max(parent_inode_old, parent_inode_new))
         if self._snapshots in (name_old, name_new):
             await self._must_be_real(parent_inode_old, name_old)
@@ -365,7 +364,7 @@ class Operations(pyfuse3.Operations):
         try:
             return await self._attributes(inode)
         except Failure as failure:
-            return self._kernel_cache.removed(inode, failure) or _raise_stale(failure)
+            return self._kernel_cache.removed(inode, failure) or raise_stale(failure)
 
     @handler
     @killable
@@ -400,7 +399,7 @@ class Operations(pyfuse3.Operations):
                 self._files.note_size_set(inode, ctx.pid)
             return self._kernel_cache.attributes(found, of_setattr=True)
         except Failure as failure:
-            _raise_stale(failure)
+            raise_stale(failure)
 
     @handler
     @killable
@@ -410,7 +409,7 @@ class Operations(pyfuse3.Operations):
             self._times.note(inode)
             return FileNameT(target)
         except Failure as failure:
-            _raise_stale(failure)
+            raise_stale(failure)
 
     @handler
     @killable
@@ -450,7 +449,7 @@ class Operations(pyfuse3.Operations):
         except Failure as failure:
             if name == acls.ACCESS and self._kernel_cache.removed(inode, failure):
                 raise refusal(errno.ENODATA) from None  # the kernel's look-up there gives ENOENT
-            _raise_stale(failure)
+            raise_stale(failure)
 
     @handler
     @killable
@@ -483,7 +482,7 @@ class Operations(pyfuse3.Operations):
         try:
             names = await self._backend.list_xattrs(original(inode), callers.caller_of(ctx))
         except Failure as failure:
-            _raise_stale(failure)
+            raise_stale(failure)
         return [XAttrNameT(name) for name in names]
 
     # -- files
@@ -493,7 +492,7 @@ class Operations(pyfuse3.Operations):
     async def create(
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, flags: FlagT, ctx: Ctx
     ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
-        _must_fit(name)
+        must_fit(name)
         caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
@@ -509,7 +508,7 @@ class Operations(pyfuse3.Operations):
                 try:
                     made = await self._own_keys.created(operation, file.attributes, ctx.pid)
                 except BaseException:
-                    await _abandon(file)
+                    await abandon(file)
                     raise
                 info = self._opened(file, flags, creator=ctx.pid)
                 if self._handles.is_written(file.inode):
@@ -531,7 +530,7 @@ class Operations(pyfuse3.Operations):
                 await self._past.must_permit(inode, ctx, want)
             file = await self._open(inode, flags, ctx)
         except Failure as failure:
-            _raise_stale(failure)
+            raise_stale(failure)
         info = self._opened(file, flags)
         self._files.of(self._handles.get(info.fh)).calls.user = ctx.pid
         if not flags & os.O_TRUNC:
@@ -709,7 +708,7 @@ class Operations(pyfuse3.Operations):
         try:
             await self._perform(operation, ctx)
         except Failure as failure:
-            _raise_stale(failure)
+            raise_stale(failure)
         finally:
             if operation.name == CAPABILITY:
                 self._xattrs.invalidate_capability(operation.inode)
@@ -779,7 +778,7 @@ class Operations(pyfuse3.Operations):
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
                 await self._backend.set_attributes(change)
         except BaseException:
-            await _abandon(file)
+            await abandon(file)
             raise
         return file
 
@@ -798,21 +797,3 @@ class Operations(pyfuse3.Operations):
         if directory is None:
             raise refusal(errno.EBADF)
         return directory
-
-
-async def _abandon(file: BackendFile) -> None:
-    """Close a file of which the kernel will not get a handle."""
-    with trio.CancelScope(shield=True):
-        await file.close()
-
-
-def _must_fit(name: bytes) -> None:
-    if len(name) > NAME_MAX_BYTES:
-        raise refusal(errno.ENAMETOOLONG)
-
-
-def _raise_stale(failure: Failure) -> NoReturn:
-    """Raise the failure of a request that named an inode by its number."""
-    if failure.code is Code.ERRNO and failure.errno == errno.ENOENT:
-        raise refusal(errno.ESTALE) from None
-    raise failure
