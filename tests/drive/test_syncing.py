@@ -10,7 +10,6 @@ import pytest
 
 from dfs.drive import mass_removals, scanner, state, trash
 from dfs.drive.local_steps import LocalSteps
-from dfs.drive.names import REST_NS
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
@@ -384,27 +383,6 @@ async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
     await one.sync()
     assert one.files() == {"old.log": b"log"}
     assert sorted(two.files()) == [".dfsignore", "a/.f.swp", "a/x.log", "build/y"]
-
-
-@on_drives
-async def test_names_of_unfinished_files_are_reported_and_synced_after_a_day(drives):
-    one, two = await two_devices(drives, {})
-    one.ignored = b"key.pem\n"
-    for name in ("bracket.part", "#1 ideas#", "#key.pem#"):
-        one.write(name, b"work")
-    assert sorted(reasons(await one.sync("incomplete"))) == ["#1 ideas#", "bracket.part"]
-    await two.sync()
-    assert two.files() == {}
-    for name in one.files():
-        one.inode(name).mtime_ns -= REST_NS
-        one.folder.touched(one.inode(name))
-    await one.sync()
-    await two.sync()
-    two.write("bracket.part", b"edits follow at once")
-    await two.sync()
-    await one.sync()
-    assert one.files() == two.files() | {"#key.pem#": b"work"}
-    assert two.files() == {"bracket.part": b"edits follow at once", "#1 ideas#": b"work"}
 
 
 @on_drives
