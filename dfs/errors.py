@@ -43,6 +43,8 @@ LANDING = "landing"  # as `detail`: a mirror applies a round, which may take min
 REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
 THROTTLED = "throttled"  # as `detail`: a rate limit has refused it, so repeat it
 QUEUED = "queued"  # as `detail`: the request keeps its place in a queue, so repeat it at once
+FREEING = "freeing"  # as `detail`: there is no space, but history is being evicted
+FREEING_S = 25.0  # for so long a writer waits for that (J18)
 OTHER_SHARD = "other shard"  # as `detail`: the peer belongs to another shard or region
 IS_JUNCTION = "junction"  # as `detail`: the name leads to a volume of another shard
 NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have that snapshot of it
@@ -137,6 +139,11 @@ def text_of(name: bytes) -> str:
         return os.fsdecode(name)
     except UnicodeDecodeError:
         return name.decode(errors="surrogateescape")
+
+
+def no_space(postponed: Failure) -> Failure:
+    """Return ENOSPC for a request that has waited in vain for space to be freed."""
+    return Failure(Code.DISK, f"{postponed.message}, but not in time", errno=errnos.ENOSPC)
 
 
 def quoted(path: bytes) -> str:

@@ -58,8 +58,10 @@ class BackendFile(Protocol):
     def settled(self) -> SettledFile | None:
         """The file for lanes, if they may read it. Only a mount that has lanes asks."""
 
-    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
-        """A fast path for `write`. False: `write` has to be called."""
+    def write_at_once(
+        self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
+    ) -> bool:
+        """A fast path for `write`, or for `append` at the end. False: that has to be called."""
         ...
 
     def write_run(self, run: Run, caller: Credentials) -> bool:

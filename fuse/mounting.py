@@ -118,6 +118,7 @@ async def run(
         sync=place.sync,
         hard=True,
         kernel_caches=True,
+        replays=True,
         begin_after_s=begin_after_s,
         follows_sizes=bool(config.mount.follow_sizes),
     ) as client:

@@ -63,7 +63,7 @@ class Writes:
                 is_plain = self._is_plain(handle, flags & ~os.O_APPEND, (off, END))
             else:
                 is_plain = self._is_plain(handle, flags, (off, stop))
-            if is_plain and handle.file.write_at_once(off, buf, writer):
+            if is_plain and handle.file.write_at_once(off, buf, writer, bool(flags & os.O_APPEND)):
                 self._pages.note_written(handle, off, stop, pid)
                 self.begun += 1
                 self.ended += 1

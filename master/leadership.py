@@ -101,6 +101,7 @@ from master.clients.names import NameIndex
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
+from master.clients.remains import RemainsKeeper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
 from master.connections import check_connected
@@ -130,6 +131,7 @@ from master.shards.holds import HoldService
 from master.shards.service import ShardService
 from master.shared import Shared
 from master.state import queries
+from master.state.erasure import records as erasures
 from master.state.mirror.records import must_be_whole
 from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
@@ -155,8 +157,9 @@ class Leadership:
         self.chunkservers = Chunkservers(shared)
         self.leases = Leases(shared, self.sessions, self.chunkservers)
         self.lock_table = LockTable()
-        self.locks = LockService(shared, self.sessions, self.leases, self.lock_table)
-        self.reaper = Reaper(shared, self.sessions, self.leases)
+        self.remains = RemainsKeeper(shared, self.sessions, self.leases)
+        self.locks = LockService(shared, self.sessions, self.leases, self.lock_table, self.remains)
+        self.reaper = Reaper(shared, self.sessions, self.leases, self.remains)
         self.reaper.removed_files = RemovedFiles(shared, self.leases, self.chunkservers)
         self.work_queue = WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
         self.resync = Resync(shared, self.chunkservers, self.work_queue)
@@ -221,6 +224,11 @@ class Leadership:
         self.access.space.thins_snapshots = self.snapshots.thins
         self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
 
+    def _needs_nameless_files(self) -> bool:
+        """Whether those of silent mounts have to be freed: for space, or for an erasure (J2)."""
+        is_short = self.trash.limits.lacks_space() and not self.chunkservers.awaits_reports()
+        return is_short or next(erasures.listed(self._tables), None) is not None
+
     def _note_snapshot(self) -> None:
         self.packs.wake()
         self.alerts.suspects.note_snapshot()
@@ -261,8 +269,9 @@ class Leadership:
         reports = self._reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_ready, reports.on_reported = self._ready, self._reported
         clients = self._clients = Clients(
-            shared, self.sessions, self.leases, self.reaper, self.chunkservers
+            shared, self.sessions, self.leases, self.reaper, self.chunkservers, self.remains
         )
+        self.remains.needs_space = self._needs_nameless_files
         clients.use_report_s = self.idleness.report_s
         operations = self._operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
@@ -280,6 +289,7 @@ class Leadership:
             **self.maintenance.handlers(),
             **self.checking.handlers(),
             **self.locks.handlers(),
+            **self.remains.handlers(),
             **self.packs.handlers(),
             **self.idleness.handlers(),
             **self._names.handlers(),

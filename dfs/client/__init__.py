@@ -8,10 +8,11 @@ bounds of `dfs.config.ClientLimits`. Leaves to its users: kernel caches, umask, 
 the permission checks of lookups and opens.
 
 `prefetch` reads ahead across files, and `disk_cache` keeps blocks on the client's own disk.
-`shards` joins the clients of several shards.
+`shards` joins the clients of several shards. `replay` takes a mount into its next session.
 """
 
-from dfs.client.client import Client, open_client
+from dfs.client.client import Client
 from dfs.client.file.open_file import OpenFile
+from dfs.client.opening import open_client
 
 __all__ = ["Client", "OpenFile", "open_client"]

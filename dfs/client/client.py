@@ -1,4 +1,4 @@
-"""`Client` and `open_client`: the file system calls of mounts, gateways and commands.
+"""`Client`: the file system calls of mounts, gateways and commands.
 
 Every call is repeated over failovers for `limits.retry_for_s`. Calls of a hard client that write or
 sync are repeated without end. `Files`, the base class, tracks the open files.
@@ -6,33 +6,38 @@ sync are repeated without end. `Files`, the base class, tracks the open files.
 
 from __future__ import annotations
 
-import dataclasses
 import errno
 import logging
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar, overload
 
-import trio
 from msgspec.structs import replace
 
-from dfs import config as configuration
 from dfs.client import _quota_trees, origin
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
+from dfs.client.file.state import FileState
 from dfs.client.files import Files
-from dfs.client.masters.session import ClientSession, ShardSteps, Steps, cut_off, expired
+from dfs.client.masters.session import (
+    ClientSession,
+    ShardSteps,
+    Steps,
+    cut_off,
+    expired,
+    ignoring_undone,
+)
 from dfs.client.rights import ClientRights
 from dfs.client.rows._expiry import invalidate_on_expiry
 from dfs.client.rows.dependent_caches import Caches
+from dfs.client.rows.local_changes import Repeated
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
-from dfs.config.key_file import Keyring, credential_masters, credential_volume
 from dfs.errors import Code, Failure, ignoring
-from dfs.layout import CONTENTS_MAX_BYTES, ROOT_INODE
+from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
 from dfs.messages.common import Attributes, Credentials, Done
 from dfs.messages.identities import ExpectCopyMove
@@ -58,8 +63,6 @@ from dfs.messages.operations import (
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries, read_only, snapshot_inodes
 from dfs.namespace.quotas import OTHER_QUOTA
-from dfs.namespace.shard_inodes import shard_of
-from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from dfs.upgrade.levels import IDENTITY, SPEED
@@ -160,6 +163,14 @@ class Client(Files):
     def use_caches(self, caches: Caches) -> None:
         """Have these caches invalidated before rows are given back."""
         self.shared.leases.caches = caches
+
+    def stand_in_for(self, mount: Client) -> None:
+        """Work for a mount whose session has ended, until it goes on in this client's."""
+        self.take_after(mount)
+        shared, other = self.shared, mount.shared
+        shared.sync = shared.kernel_caches = shared.sessions.follows_sizes = False
+        shared.sessions.born_ns = other.sessions.born_ns
+        shared.leader.take_after(other.leader)
 
     def take_after(self, first: Client) -> None:
         """Work like the client of shard 0 of the same router, and share its memory."""
@@ -416,6 +427,15 @@ class Client(Files):
             if session.are_lost(self.shard, self.shared.meter):
                 raise expired()
             session = self.shared.sessions.current
+        if session is None and self.shared.recovery and type(operation) in (Rename, MakeLink):
+            # Its file was written out in this session, and may be set aside before the next.
+            while True:
+                await self.shared.until_recovered()
+                with ignoring_undone():
+                    return await self._perform(operation, self.shared.sessions.current)
+        return await self._perform(operation, session)
+
+    async def _perform(self, operation: Operation, session: ClientSession | None) -> Answer:
         try:
             done = await self._perform_here(operation, session)
             if done is not None:
@@ -427,6 +447,20 @@ class Client(Files):
                 return await self._rename_across(operation, failure, session)
             raise
         return self._shown(self._newest(answer)) if isinstance(answer, Attributes) else answer
+
+    async def repeat(self, operation: Operation, how: Repeated) -> Attributes | Done:
+        """Carry out here what an earlier session has answered. Raises Failure.
+
+        The leader could neither check it nor give it its number. So this waits for ownership.
+        """
+        if type(operation) is Rename or type(operation) is MakeLink:
+            await self._write_before(operation)
+        backoff, attempt = self.shared.backoff(), partial(self.shared.local.perform, repeated=how)
+        while (answer := await attempt(operation)) is None:
+            if backoff.is_over:
+                raise Failure(Code.UNAVAILABLE, "the masters did not leave it to this mount")
+            await backoff.wait()
+        return answer
 
     async def _rename_across(
         self, rename: Rename, refusal: Failure, session: ClientSession | None
@@ -463,9 +497,21 @@ class Client(Files):
         """Carry out an operation here. None: the leader has to do it."""
         if type(operation) is Rename or type(operation) is MakeLink:
             await self._write_before(operation)
+        if not self.shared.credit.left_bytes:
+            await self._before_removal(operation)
         if _is_of_nameless(operation):
             return None
         return await self.shared.local.perform(operation, session=session)
+
+    async def _before_removal(self, operation: Operation) -> None:
+        """A full cluster must not keep a program from removing a file (J17)."""
+        match operation:
+            case (
+                Unlink(parent=parent, name=name) | Rename(new_parent=parent, new_name=name, flags=0)
+            ):
+                inode = await self._inode_at(parent, name)
+                if inode in self._files and (row := self.known_row(inode)) and row.nlink == 1:
+                    self._files[inode].drop_stuck()
 
     async def _write_before(self, operation: Rename | MakeLink) -> None:
         """Write out a file before a name leads to it: no name gets ahead of its file's data (C4).
@@ -502,9 +548,12 @@ class Client(Files):
     async def commit(self, inode: int = 0) -> None:
         """Return when every change of names and attributes is committed. Raises Failure.
 
-        With an inode, those in its shard are enough.
+        With an inode, those in its shard are enough. It also fails, once, if a replay has left
+        out a change of that directory.
         """
         await self.shared.commit()
+        if inode and inode not in self._files and (history := self._history_of(inode)):
+            history.errors.raise_unreported()
 
     def begin_steps(self) -> Steps:
         """Return the `session` for changes that belong together, and begin now."""
@@ -530,8 +579,8 @@ class Client(Files):
         read_only.check_inode(operation.inode)
         file = self._files.get(operation.inode)
         if file is not None:
-            file.must_not_be_lost()
-            return await self._answer(self._shown(await file.set_attributes(operation)))
+            changed = await file.lasting(FileState.set_attributes, operation)
+            return await self._answer(self._shown(changed))
         if operation.size_bytes is None:
             done = await self._perform_here(operation)
             if isinstance(done, Attributes):
@@ -600,7 +649,9 @@ class Client(Files):
             row = self._newest(answer)
         created = operation.exclusive and row is answer
         created &= not self.shared.sync  # others may have written to it before it was committed
-        return self._opened(row, operation.caller, write=True, created=created)
+        file = self._opened(row, operation.caller, write=True, created=created)
+        self._files[row.inode].directory = operation.parent
+        return file
 
     # -- what the command line shows
 
@@ -687,101 +738,3 @@ def _is_of_nameless(operation: Operation) -> bool:
     if type(operation) is Create:
         return operation.nameless
     return type(operation) is MakeLink and operation.first
-
-
-def _for_credential(config: configuration.Client, key: bytes) -> configuration.Client:
-    """A volume's credential is known only in its shard. Its file says where that is."""
-    masters, shard = credential_masters(key), shard_of(credential_volume(key))
-    if not masters or shard == config.shard:
-        return config
-    return dataclasses.replace(config, shard=shard, masters=masters)
-
-
-async def _begin(client: Client, given: configuration.Client, after_s: float | None) -> None:
-    """If the masters of a credential's file are gone or read-only, say how to name others."""
-    shared = client.shared
-    if client.shard == given.shard:
-        await shared.leader.begin(after_s)
-        return
-    remedy = f"to use the configuration's `masters`, add `shard = {client.shard}` there"
-    try:
-        await shared.leader.begin(after_s)
-    except Failure as failure:
-        if failure.code is Code.UNAUTHENTICATED:
-            raise
-        text = f"{failure.message}; the key file names these masters: {remedy}"
-        raise Failure(failure.code, text, errno=failure.errno, detail=failure.detail) from None
-    if shared.sessions.serves_until_ns:
-        shared.sessions.other_cluster = f"the key file names a read-only mirror: {remedy}"
-        log.warning("%s: %s", shared.env.name, shared.sessions.other_cluster)
-
-
-@asynccontextmanager
-async def open_client(
-    env: Env,
-    config: configuration.Client,
-    description: str,
-    *,
-    sync: bool = True,
-    hard: bool = False,
-    writes_behind: bool = False,
-    begin_after_s: float | None = None,
-    follows_sizes: bool = False,
-    kernel_caches: bool = False,
-) -> AsyncIterator[Client]:
-    """Open a session with the cluster and keep it; on exit flush everything and end the session.
-
-    It reaches one shard, and refuses junctions. `dfs.client.shards.router` follows them.
-
-    With `sync`, each change is committed before its call returns. Without it, the caller commits
-    when it needs to, by `commit` or by fsync of a file. `writes_behind` is an older name for that.
-
-    A `hard` client keeps written data while servers are unavailable, and fsync waits for them.
-    Other clients give the data up after `limits.retry_for_s`.
-
-    With `begin_after_s`, a client begins after that time although no master answers yet. Its calls
-    then wait for the first answer, however long that takes.
-
-    With `follows_sizes`, other clients announce new sizes of the files that are open here.
-
-    `kernel_caches` is for mounts. Their kernel keeps what was read, so the client frees it early.
-
-    `description` identifies the client to operators (host, pid, mount point). Raises Failure
-    when no master can be reached or the key is wrong. Unclosed files are flushed at exit within
-    `limits.close_timeout_s`, but their errors are only logged: close files before.
-    """
-    keyring = Keyring.load(config.key_file)
-    given, config = config, _for_credential(config, keyring.first)
-    identity = Identity("client", 0, "", config.shard)
-    endpoint = Endpoint(env, keyring, identity, config.rpc, config.encrypt, description)
-    try:
-        async with trio.open_nursery() as nursery:
-            client = Client(env, config, endpoint, nursery, description)
-            shared = client.shared
-            shared.hard = hard
-            shared.sync = sync and not writes_behind
-            shared.kernel_caches = kernel_caches
-            shared.sessions.root_inode = credential_volume(keyring.first) or ROOT_INODE
-            shared.leader.waits_for_landings = hard
-            shared.sessions.follows_sizes = follows_sizes
-            if not hard:  # one attempt to reach a master may take longer than `retry_for_s`
-                limits = config.limits
-                shared.sessions.patience_s = max(limits.retry_for_s, limits.metadata_timeout_s)
-            try:
-                await _begin(client, given, begin_after_s)
-                client.start()
-                yield client
-            finally:
-                with trio.CancelScope(shield=True):
-                    await client.stop()
-                nursery.cancel_scope.cancel()
-    except BaseExceptionGroup as group:
-        # A cancellation beside an error is raised again at the caller's next checkpoint.
-        errors = group.split(trio.Cancelled)[1] or group
-        if len(errors.exceptions) > 1:
-            raise
-        alone = errors.exceptions[0]  # mostly from the user's own block
-        raise alone from alone.__cause__
-
-
-__all__ = ["Client", "open_client"]

@@ -31,12 +31,14 @@ from dfs.client.file.write_back import WriteBack
 from dfs.client.file_use import FileUse
 from dfs.client.prefetch.first_read import FirstRead
 from dfs.client.prefetch.prefetcher import Prefetcher
+from dfs.client.replay.journal import Change, Journal, Versions
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages._rewind import FindWriters, Writers
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
+from dfs.namespace import rights as namespace_rights
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.tables import Readable
 from dfs.rpc import Endpoint, Request
@@ -66,6 +68,7 @@ class Files:
         # Those of both kinds that were closed without a sync, by their size and inode.
         self._unsynced: dict[int, dict[int, History]] = {}
         self._evicted = History()  # has the unreported errors of all evicted files
+        self._shortened: Journal | None = None  # a task commits it
         self.gives_up = False  # the client ends without writing out what is left
         self.loss_level = logging.ERROR  # lower for a client whose unfinished work is done again
         self.shared = Shared(env, config, endpoint, nursery, description, self)
@@ -83,11 +86,28 @@ class Files:
         """Whether any handle of the inode is open here."""
         return inode in self._files
 
+    def open_inodes(self) -> list[int]:
+        return list(self._files)
+
+    def writers_of(self, inode: int) -> list[int]:
+        """The uids of those who have the file open for writing."""
+        return self.users_of(inode, only_writers=True)
+
+    def users_of(self, inode: int, *, only_writers: bool = False) -> list[int]:
+        """The uids of those who have the file open, also as a credential maps them."""
+        file, rights = self._files.get(inode), self.shared.leases.rights
+        handles = file.open_handles if file else ()
+        callers = [handle.caller for handle in handles if handle.writes or not only_writers]
+        mapped = (
+            [namespace_rights.mapped(rights.credential, one) for one in callers] if rights else []
+        )
+        return [caller.uid for caller in (*callers, *mapped)]
+
     def _find_writers(self, request: Request) -> Writers:
         opened = (self._files[inode] for inode in request.message.inodes if inode in self._files)
         if request.message.with_readers:
             return Writers({file.inode: "" for file in opened if file.handles})
-        return Writers({file.inode: "" for file in opened if file._write_handles})
+        return Writers({file.inode: "" for file in opened if self.writers_of(file.inode)})
 
     def _shown(self, row: Attributes) -> Attributes:
         """Return an inode as programs here see it, with what its row does not have yet."""
@@ -170,7 +190,7 @@ class Files:
             self._unlist(inode, history)
             if history.unsynced and history.closed_at is not None:
                 self.shared.note_lost()  # its last sync has failed
-        if history.errors.reported < history.errors.count:
+        if history.errors.reported < history.errors.losses:
             self._evicted.errors.add(history.errors.newest())
 
     def _history_of(self, inode: int) -> History | None:
@@ -183,18 +203,70 @@ class Files:
 
         The next sync of such a file reports it: the program that wrote it may have closed it.
         """
+        if self.shared.sessions.current.journal is not None:
+            self._renew_files()
+            return
         lost = dict(self._files)
         if changed or not all(file.is_clean for file in lost.values()):
             self.shared.note_lost()
         self._files.clear()  # others have a live view of it
         for inode, file in lost.items():
-            file.lose()
+            text = f"inode {inode}: the session has expired, the file must be opened again"
+            file.lose(Failure(Code.NO_SESSION, text, errno=errno.ESTALE))
             self.use.closed(inode)
             self._remember(file)
         for inode in changed:
             text = f"inode {inode}: the session has expired, what was changed last is lost"
             history = self._remembered.setdefault(inode, History())
             history.errors.add(Failure(Code.NO_SESSION, text, errno=errno.EIO))
+
+    # -- for a mount's journal
+
+    def new_journal(self, versions: Versions | None = None) -> Journal:
+        return Journal(self.shared.limits.dirty_bytes, self._shorten_journal, versions)
+
+    def _shorten_journal(self) -> None:
+        async def commit(journal: Journal) -> None:
+            try:
+                while journal.is_large and journal is self.shared.sessions.current.journal:
+                    await self._commit_all()
+                    await trio.lowlevel.checkpoint()
+            finally:
+                self._shortened = None
+
+        journal = self.shared.sessions.current.journal
+        if journal is not None and journal is not self._shortened:
+            self._shortened = journal
+            self.shared.nursery.start_soon(commit, journal)
+
+    def pending_times(self) -> list[Change]:
+        """The mtimes that uncommitted writes have given their files."""
+        return [change for file in self._files.values() if (change := file.pending_times())]
+
+    def _renew_files(self) -> None:
+        for inode, file in list(self._files.items()):
+            if successor := file.renew():
+                self._files[inode] = successor
+            else:
+                self._forget_lost(file)
+
+    def _forget_lost(self, file: FileState) -> None:
+        del self._files[file.inode]
+        self.use.closed(file.inode)
+        self._remember(file)
+
+    def break_file(self, inode: int, failure: Failure) -> None:
+        """Have the file's handles fail from now on. It can be opened again."""
+        if (file := self._files.get(inode)) is not None:
+            file.lose(failure)
+            self._forget_lost(file)
+            for _ in range(file.handles):
+                self.shared.sessions.current.opens.remove(inode)
+
+    def note_error(self, inode: int, failure: Failure) -> None:
+        """Have the inode's next sync fail."""
+        history = self._history_of(inode) or self._remembered.setdefault(inode, History())
+        history.errors.add(failure)
 
     # -- for the leases
 
@@ -207,6 +279,7 @@ class Files:
         for inode in inodes:
             await self.shared.sizes.until_announced(inode)
         await self.shared.sessions.commits.drained(math.inf)  # the next sync reports what is lost
+        await self.shared.until_recovered()
 
     async def commit_all(self) -> None:
         """Like `commit_inodes`, for all changes so far. It leaves errors to the next sync."""
@@ -307,6 +380,11 @@ class Files:
 
     async def flush_all(self) -> None:
         """Return when nothing is left to be written, or cannot be."""
+        if self.shared.recovery is not None and self.shared.recovery.unsaved():
+            await self.shared.until_recovered()
+            await self._until_rescued(math.inf)
+        elif self.shared.leader.holds_requests:
+            return  # a replay has nothing to do, and nothing was changed since
         await self._flush_files()
         try:
             await self.shared.commit()
@@ -319,31 +397,44 @@ class Files:
         Raises the Failure of one of the files that could not be synced. Their own handles report it
         too.
         """
+        session = None
+        while session is None or (session.is_over and session.journal):
+            session, errors = self.shared.sessions.current, await self.sync_written()
+            if errors:
+                await self._until_rescued(self.shared.limits.retry_for_s)
+                raise next(iter(errors.values()))
+
+    async def _until_rescued(self, patience_s: float) -> None:
+        if self.shared.recovery is not None:
+            with self.shared.env.clock.move_on_after(patience_s):
+                await self.shared.recovery.until_rescued()
+
+    async def sync_written(self) -> dict[int, Failure]:
+        """Like `sync_all`, in one session. Returns the errors by inode, 0 for evicted files."""
         await self.shared.commit()
-        failures: list[Failure] = []
-        pending = [(f.history, f.sync_own) for f in self._files.values()]
+        failures: dict[int, Failure] = {}
+        pending = [(f.inode, f.history, f.sync_own) for f in self._files.values()]
         pending += [
-            (h, partial(self._sync_closed, inode, h))
+            (inode, h, partial(self._sync_closed, inode, h))
             for inode, h in (*self._remembered.items(), *self._leaving.items())
-            if h.unsynced or h.errors.reported < h.errors.count
+            if h.unsynced or h.errors.reported < h.errors.losses
         ]
-        pending.append((self._evicted, trio.lowlevel.checkpoint))
+        pending.append((0, self._evicted, trio.lowlevel.checkpoint))
         following = iter(pending)
 
         async def sync_some() -> None:
-            for history, sync in following:
+            for inode, history, sync in following:
                 await sync()
                 try:
                     history.errors.raise_unreported()
                 except Failure as failure:
-                    failures.append(failure)
+                    failures[inode] = failure
 
         async with trio.open_nursery() as nursery:
             for _ in range(min(len(pending), self.shared.limits.max_in_flight)):
                 nursery.start_soon(sync_some)
         await self.shared.commit()  # the sizes that go with the data
-        if failures:
-            raise failures[0]
+        return failures
 
     async def _sync_closed(self, inode: int, history: History) -> None:
         locations = ChunkLocations(self.shared, inode, 0)
@@ -388,8 +479,9 @@ class Files:
         patience_s = 0.0 if self.gives_up else shared.limits.close_timeout_s
         with env.clock.move_on_after(patience_s) as scope:
             await self.flush_all()
-            await shared.sizes.until_announced()
-            await self.access_times.report()
+            if not shared.leader.holds_requests:
+                await shared.sizes.until_announced()
+                await self.access_times.report()
         if scope.cancelled_caught:
             text = "%s: not everything written could be flushed in time; lost: %s"
             lost = self.unwritten() or "nothing, as far as is known"
@@ -409,6 +501,7 @@ class Files:
         """Say in words what would be lost if this client ended now; "" for nothing."""
         files = sum(not file.is_clean for file in self._files.values())
         changes = self.shared.sessions.commits.uncommitted
+        changes += self.shared.recovery.unsaved() if self.shared.recovery else 0
         found = [f"{self.shared.dirty_budget.taken_bytes / (1 << 20):.1f} MiB in {files} files"]
         found = found * bool(files) + [f"{changes} changes of names and attributes"] * bool(changes)
         return " and ".join(found)
@@ -418,6 +511,6 @@ class Files:
         known = [file.history for file in self._files.values()]
         for history in (*known, *self._remembered.values(), self._evicted):
             errors = history.errors
-            if errors.raised < errors.count:
+            if errors.raised < errors.losses:
                 text = errors.newest().message
                 log.log(self.loss_level, "%s: data was lost: %s", self.shared.env.name, text)

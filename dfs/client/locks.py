@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,6 +24,7 @@ from typing import TypeVar
 import trio
 
 from dfs.client.masters.leader import Leader
+from dfs.client.masters.session import ClientSession
 from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
@@ -84,7 +86,7 @@ class FileLocking:
         leader: Leader,
         leases: Leases,
         nursery: trio.Nursery,
-        session_is_over: Callable[[], None],  # the leader has said so
+        session_is_over: Callable[[ClientSession], None],  # the leader has said so
     ) -> None:
         self._env, self._limits, self._nursery = env, limits, nursery
         self._session_is_over = session_is_over
@@ -211,7 +213,7 @@ class FileLocking:
         return (await self._report(file, lock, waits=waits)).in_the_way is None
 
     async def _until_valid(self, file: _File) -> None:
-        patience_s = self._limits.retry_for_s
+        patience_s = math.inf if self._leader.is_patient else self._limits.retry_for_s
         with self._env.clock.move_on_after(patience_s) as scope:
             await self._leases.until_valid()
         if scope.cancelled_caught:
@@ -303,9 +305,11 @@ class FileLocking:
         With `patience_s` the caller repeats a call that fails. Otherwise the held locks are
         reported later, because the leader may have granted a lock that nobody has.
         """
-        counts = False
+        counts, session = False, self._leases.session
 
         def message() -> ChangeLocks:
+            nonlocal session
+            session = self._leases.session
             if file.lost:
                 text = f"inode {file.inode}: its locks are lost with the session"
                 raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
@@ -315,7 +319,7 @@ class FileLocking:
             now = self._env.clock.monotonic()
             since = file.since.get(wanted, now) if wanted else now
             return ChangeLocks(
-                session=self._leases.session.number,
+                session=session.number,
                 inode=file.inode,
                 number=self._number,
                 held=_claimed(file).held,
@@ -343,17 +347,18 @@ class FileLocking:
 
         file.kept = False
         await self._until_published(file)
-        try:
-            while not counts:
-                answer = await self._leader.ask(
-                    message, LocksChanged, retry_for_s=patience_s, arrived=arrived
-                )
-        except Failure as failure:
-            if failure.code is Code.NO_SESSION and not file.lost:
-                self._session_is_over()  # the current one, or the file would be lost
-            if failure.retryable and patience_s is None:
-                self._report_later(file)
-            raise
+        while not counts:
+            try:
+                ask = partial(self._leader.ask, retry_for_s=patience_s, arrived=arrived)
+                answer = await ask(message, LocksChanged)
+            except Failure as failure:
+                if failure.code is Code.NO_SESSION and not file.lost:
+                    self._session_is_over(session)
+                    if session.is_over and not file.lost:
+                        continue  # a mount's next session inherits the locks
+                if failure.retryable and patience_s is None:
+                    self._report_later(file)
+                raise
         return answer
 
     def _report_later(self, file: _File, *, keeps: bool = True) -> trio.Event:
@@ -433,8 +438,7 @@ class FileLocking:
         """Take over the locks of a dead client's session, before any other. Raises ENOLCK."""
 
         def arrived(*_: object) -> None:
-            for one in locks:
-                self._files[one.inode] = _File(one.inode, one.held, number=self._number + 1)
+            self.adopt(locks)
 
         def message() -> InheritLocks:
             return InheritLocks(self._leases.session.number, predecessor, locks)
@@ -454,11 +458,29 @@ class FileLocking:
         for file in self._files.values():
             file.free.notify_all()
 
-    def lose(self) -> None:
-        """The session is over, and all locks with it."""
-        files, self._files = self._files, OrderedDict()
-        for file in files.values():
-            file.lost, file.kept, file.held = True, False, ()
+    def claims(self) -> tuple[FileLocks, ...]:
+        """Return the locks that the next session has to inherit."""
+        return tuple(FileLocks(f.inode, False, f.held) for f in self._files.values() if f.held)
+
+    def adopt(self, locks: tuple[FileLocks, ...]) -> None:
+        """The leader has given these locks to this client, which has no others."""
+        for one in locks:
+            self._files[one.inode] = _File(one.inode, one.held, number=self._number + 1)
+
+    def lose(self, *, keeps_held: bool = False) -> None:
+        """The session is over. With `keeps_held`, `keep_only` says later which locks are lost."""
+        self._connection = None
+        for file in self._files.values():
+            file.kept = False
+        self._forfeit([] if keeps_held else list(self._files))
+
+    def keep_only(self, inodes: Container[int]) -> None:
+        """All locks that programs hold in other files are lost."""
+        self._forfeit([at for at, file in self._files.items() if file.held and at not in inodes])
+
+    def _forfeit(self, inodes: list[int]) -> None:
+        for file in map(self._files.pop, inodes):
+            file.lost, file.held = True, ()
             file.free.notify_all()
 
     # -- inside

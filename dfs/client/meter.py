@@ -24,6 +24,7 @@ class ClientMeter:
     write_errors: int = 0  # reported to callers
     master_retries: int = 0
     lost_sessions: int = 0
+    unapplied_changes: int = 0  # that a replay has left out
     recalls: int = 0  # of rows cached here
     row_hits: int = 0  # questions answered from them
     row_misses: int = 0  # questions that the leader was asked

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import math
 from collections.abc import Awaitable, Callable, Collection
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import trio
 
@@ -23,6 +23,7 @@ from dfs.client.disk_cache.cache import DiskCache
 from dfs.client.disk_cache.validation import TableFetcher
 from dfs.client.file._late_sizes import LateSizes
 from dfs.client.file.budget import ByteBudget
+from dfs.client.file.credit import WriteCredit
 from dfs.client.file.read_cache import ReadCache
 from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
@@ -64,6 +65,16 @@ class OpenFiles(Protocol):
     async def current_size(self, inode: int) -> int: ...
 
 
+class Replays(Protocol):
+    """What the client asks of `dfs.client.replay.recovery`."""
+
+    rescuer: Any  # the client that makes rescue folders
+
+    def unsaved(self) -> int: ...
+    async def until_rescued(self) -> None: ...
+    def folders(self) -> tuple[str, ...]: ...
+
+
 class Shared:
     """One per client; every part outlives every chunk and every file."""
 
@@ -86,6 +97,7 @@ class Shared:
         self.endpoint, self.description = endpoint, description
         self.hard = False  # written data is kept while servers are unavailable, for however long
         self.kernel_caches = False  # a kernel keeps what was read, so this client need not
+        self.recovery: Replays | None = None  # of a mount
         self.sync = True  # changes are committed before they are answered
         # For `dfs.client.past`: inode of a snapshot -> the directory and name that have led to it.
         self.past_places = LruCache[int, tuple[int, bytes]](most_entries=PAST_PLACES_MAX)
@@ -135,6 +147,8 @@ class Shared:
         self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
         self.write_batches.on_silent = self.servers.doubt
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
+        self.credit = WriteCredit(self.dirty_budget)
+        sessions.on_credit = self.credit.renew
         sessions.on_rate_limits = self._fit_buffers
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)
@@ -190,7 +204,11 @@ class Shared:
 
     def backoff(self) -> Backoff:
         """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""
-        return Backoff(self.env, self.rpc, self.limits.retry_for_s)
+        return self.leader.backoff()
+
+    async def until_recovered(self) -> None:
+        """Return when what earlier sessions had not committed is replayed, or set aside."""
+        await self.leader.until_resumed()
 
     async def patiently(self, ask: Callable[[], Awaitable[T]], *, clients: bool = True) -> T:
         """Return what `ask` learns from the masters. A hard client asks until they answer.
@@ -225,3 +243,5 @@ class Shared:
         changes may be committed later then.
         """
         await self.sessions.commits.flush(for_data=for_data)
+        if self.leader.holds_requests:
+            await self.until_recovered()

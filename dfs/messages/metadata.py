@@ -75,6 +75,7 @@ class RegisterOpens(Message, tag=64):
     lacks_lanes: bool = False  # it is a mount, and Python carries all its reads
     lacks_root: bool = False  # it is a mount that cannot reach all open files by their inodes
     lacks_host_pids: bool = False  # it is a mount in a pid namespace, which may hide its programs
+    replays: bool = False  # it is a mount that keeps a journal: `dfs.messages.remains`
 
 
 class Registered(Message, tag=62):
@@ -114,6 +115,7 @@ class Registered(Message, tag=62):
     shards: Shards | None = None  # from shard 0, if the client knows another version
     read_last: tuple[int, ...] = ()  # chunkservers with a slow disk or link
     unreached: tuple[Replica, ...] = ()  # the current addresses of `RegisterOpens.unreached`
+    credit_bytes: int | None = None  # for a client that `replays`: `dfs.client.file.credit`
 
 
 class ReportAccess(Message, tag=75):

@@ -179,7 +179,9 @@ class JournaledFile:
         # By request, the data of an append, and who is told where it will go, and then DONE.
         self.announce: dict[int, tuple[Buffer, Callable[[int], None]]] = {}
 
-    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+    def write_at_once(
+        self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
+    ) -> bool:
         return False
 
     def write_run(self, run: Run, caller: Credentials) -> bool:

@@ -19,7 +19,7 @@ from msgspec import Meta
 
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-from dfs.messages import _rewind, locks, metadata, rows, sizes, trash
+from dfs.messages import _rewind, locks, metadata, remains, rows, sizes, trash
 from dfs.messages import operations as ops
 from dfs.messages._health import NAMED_MAX
 from dfs.messages.classes import ReportUse
@@ -202,12 +202,18 @@ _classify(
     waited_ms=NUMBER,
 )
 _classify(locks.InheritLocks, session=SESSION, predecessor=SESSION, locks=_FILE_LOCKS)
+# The handlers of these two check whose the predecessors are.
+_PREDECESSOR = _classify(
+    remains.Predecessor, session=NUMBER, following=SEQUENCE, unanswered=_many(SEQUENCE, 65536)
+)
+_classify(remains.Inherit, session=SESSION, predecessors=_many(_PREDECESSOR, 64), locks=_FILE_LOCKS)
+_classify(remains.DropRemains, predecessors=_many(NUMBER, 64))
 _classify(GetMasters, zone=str)
 _classify(metadata.OpenSession, client=str, release=msgspec.Raw, born_ns=NUMBER)
 _classify(metadata.CloseSession, session=SESSION)
 _classify(
     metadata.RegisterOpens,
-    "follows_sizes lacks_lanes lacks_root lacks_host_pids",
+    "follows_sizes lacks_lanes lacks_root lacks_host_pids replays",
     session=SESSION,
     inodes=_many(INODE),
     introduces=NUMBER,

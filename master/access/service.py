@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, ignoring
 from dfs.lru import LruCache
-from dfs.messages import _rewind, locks, metadata, trash
+from dfs.messages import _rewind, locks, metadata, remains, trash
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential
@@ -108,7 +108,8 @@ class VolumeAccess:
             metadata.MoveAway: self._changes.move_away,
             metadata.TakeInodes: self._holdings.take_inodes,
             locks.ChangeLocks: self._holdings.change_locks,
-            locks.InheritLocks: self._holdings.inherit_locks,
+            **dict.fromkeys((locks.InheritLocks, remains.Inherit), self._holdings.inherit_locks),
+            remains.DropRemains: _pass_on,
             **dict.fromkeys(
                 (trash.ListLost, trash.ListEmptied, trash.ShowLost), self._history.look
             ),
@@ -222,7 +223,9 @@ class VolumeAccess:
             unproven += sorted(filter(is_history, self._leases.table.held_by(message.session)))
         if unproven:
             self._unproven[message.session] = unproven
-        return replace(answer, full=True) if self.space.why_blocked(scope.volume) else answer
+        if not self.space.why_blocked(scope.volume):
+            return answer
+        return replace(answer, full=True, credit_bytes=answer.credit_bytes and 0)
 
     async def _recall(self, session: int, held: list[int]) -> None:
         with ignoring(Code.NOT_LEADER, Code.UNAVAILABLE):

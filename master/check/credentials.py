@@ -15,7 +15,7 @@ from dfs.namespace.records import decode_blob, key, key_number
 from dfs.rpc.codec import decode_as
 from master.check import findings
 from master.check.findings import Event, Kind, Unreadable, decoded
-from master.state import credentials, reservations, volumes
+from master.state import credentials, remains, reservations, volumes
 from master.state.records import decode_number
 from master.tables import SESSIONS, SETTINGS, Tables
 
@@ -28,6 +28,7 @@ def check_credentials(tables: Tables) -> Iterator[Event]:
         credentials.BY_NAME: _credential,
         credentials.BY_SESSION: _session,
         reservations.PREFIX: _reservation,
+        remains.PREFIX: _remains,
         volumes.VOLUMES: _volume,
         volumes.KEPT: _kept_inode,
     }
@@ -59,6 +60,15 @@ def _reservation(tables: Tables, rest: bytes, value: bytes) -> str:
     record = reservations.InodeRanges if kind == b"i" else reservations.ReserveChunks
     decode_as(record, decode_blob(value))
     return _unless_session(tables, session, "a reservation")
+
+
+def _remains(tables: Tables, rest: bytes, value: bytes) -> str:
+    at = remains.PREFIX + rest
+    if at.startswith(remains.EXPECTED):
+        return _unless_session(tables, rest[1:], "the mark of a mount")
+    record = remains.Remains if at.startswith(remains.REMAINS) else remains.Inheritance
+    decode_as(record, decode_blob(value))
+    return ""
 
 
 def _unless_session(tables: Tables, session: bytes, what: str) -> str:

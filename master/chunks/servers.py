@@ -25,7 +25,7 @@ import trio
 
 from dfs._recent import Recent
 from dfs.admin.formatting import counted, too_few_machines
-from dfs.errors import Code, Failure
+from dfs.errors import FREEING, Code, Failure
 from dfs.lru import LruCache
 from dfs.messages._health import ServerVerdict
 from dfs.messages.chunks import FenceSession
@@ -307,10 +307,10 @@ class Chunkservers:
         drained = [place for place, m in self.modes().items() if m.mode == ServerMode.DRAINING]
         return tuple(disk for s, disk in drained if s == server and disk)
 
-    def space(self) -> tuple[int, int]:
+    def space(self, margin_bytes: int = 0) -> tuple[int, int]:
         """(total, free) bytes of user data, with replication taken into account.
 
-        Data directories on one file system get equal shares of it.
+        Data directories on one file system get equal shares of it. The margin is left free on each.
         """
         alive, copies = by_machine(self.alive()), self._limits.chunk_replicas
         fewest = min(self._limits.min_replicas, copies)
@@ -323,7 +323,7 @@ class Chunkservers:
 
         sizes = FileSystemSizes([disk for disks in machines for disk in disks])
         total = capacity(sizes.total_bytes)
-        free = capacity(lambda disk: disk.free_bytes)
+        free = capacity(lambda disk: max(0, disk.free_bytes - margin_bytes))
         return max(total, free), free
 
     def find(self, server: int) -> LiveServer | None:
@@ -640,7 +640,9 @@ class Chunkservers:
                 raise Failure(Code.OVERLOADED, text)  # not final: mounts must keep their data
             failure = _too_few(alive, len(chosen), self._limits.min_replicas)
             if failure.errno == errno.ENOSPC and self.frees_space():
-                raise Failure(Code.OVERLOADED, f"{failure.message}; the trash frees space")
+                raise Failure(
+                    Code.OVERLOADED, f"{failure.message}; the trash frees space", detail=FREEING
+                )
             raise failure
         return chosen
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
-from dfs.errors import Code, Failure, os_failure
+from dfs.errors import FREEING, Code, Failure, os_failure
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.credentials import Credential
 from dfs.messages.metadata import (
@@ -187,7 +187,7 @@ class Operations:
             await self._until_reported(message.servers)
             text = f"no other chunkserver has space for chunk {message.handle:x}"
             if self._chunkservers.frees_space():
-                raise Failure(Code.OVERLOADED, f"{text}; the trash frees space")
+                raise Failure(Code.OVERLOADED, f"{text}; the trash frees space", detail=FREEING)
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)
         if message.handle:
             self._repair.move_away(message.handle, message.servers, hurried=True)
@@ -244,7 +244,8 @@ class Operations:
             return
         if not self._gate.is_repeated(sender.session, numbered.sequence):
             if self.frees_space():
-                raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash frees space")
+                text = "the masters' disks are full; the trash frees space"
+                raise Failure(Code.OVERLOADED, text, detail=FREEING)
             raise os_failure(errno.ENOSPC, "the masters' disks are full")
 
     async def _commit(self, sender: Sender, operations: list[Numbered]) -> dict[int, Answer]:

@@ -20,6 +20,7 @@ import trio
 from dfs.errors import Code, Failure
 from master.access.removed_files import RemovedFiles
 from master.clients._abandoned_quotas import AbandonedQuotas
+from master.clients.remains import RemainsKeeper
 from master.clients.sessions import LiveSessions
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
@@ -44,7 +45,10 @@ AWAITED_S = 30.0  # for so long `until_reaped` waits without progress
 class Reaper:
     """Removes expired sessions and orphans."""
 
-    def __init__(self, shared: Shared, sessions: LiveSessions, leases: Leases) -> None:
+    def __init__(
+        self, shared: Shared, sessions: LiveSessions, leases: Leases, remains: RemainsKeeper
+    ) -> None:
+        self._remains = remains
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._sessions, self._leases, self._limits = sessions, leases, shared.limits
         self._wake = trio.Event()
@@ -108,7 +112,7 @@ class Reaper:
 
     def _expire_sessions(self) -> None:
         for session in self._sessions.expired(self._now()):
-            if self._leases.end_session(session):
+            if self._leases.end_session(session, is_silent=True):
                 text = "session %#x ended: not heard of for its time to live"
                 log.warning(text, session, extra={"session": f"{session:x}"})
 
@@ -130,7 +134,7 @@ class Reaper:
         try:
             async with self.removed_files.ending_writes(due):
                 # One may have been restored, opened and removed again meanwhile.
-                due = tuple(inode for inode in due if not self._sessions.is_open(inode))
+                due = tuple(inode for inode in due if not self._is_open(inode))
                 await self._leases.propose(ReapOrphans(due, batch))
                 self._leases.enter_removed(due)
         except Failure as failure:
@@ -164,12 +168,15 @@ class Reaper:
         after = 0
         while len(found) < limit and (page := queries.orphans(self._tables, limit, after)):
             for inode in page:
-                if self._sessions.is_open(inode):
+                if self._is_open(inode):
                     still_open.append(inode)
                 elif until.get(inode, 0) <= now:
                     found.append(inode)
             after = page[-1]
         return found[:limit], still_open
+
+    def _is_open(self, inode: int) -> bool:
+        return self._sessions.is_open(inode) or self._remains.keeps(inode)
 
     def _now(self) -> float:
         return self._leases.lease_clock.now()

@@ -37,6 +37,7 @@ from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
+from master.clients.remains import RemainsKeeper
 from master.clients.sessions import LiveSession, LiveSessions
 from master.connections import required
 from master.history.snapshots.taking import admit_old_client, commit
@@ -53,6 +54,9 @@ from master.state.mirror import records as mirror
 log = logging.getLogger(__name__)
 
 SESSION_ID_BYTES = 8
+# A credit is renewed each second, reports are some seconds old, and a small write may fill a block.
+CREDIT_DIVISOR = 4
+_SPARE_S = 0.5  # for which the sum of the free space is used
 
 
 class Clients:
@@ -65,7 +69,10 @@ class Clients:
         leases: Leases,
         reaper: Reaper,
         chunkservers: Chunkservers,
+        remains: RemainsKeeper,
     ) -> None:
+        self._remains = remains
+        self._spare = 0, 0.0  # free bytes beyond the margin, and until when that is used
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._sessions, self._leases = sessions, leases
@@ -155,6 +162,8 @@ class Clients:
             live.shards_version = message.shards_version
             live.lacks_lanes, live.lacks_root = message.lacks_lanes, message.lacks_root
             live.lacks_host_pids = message.lacks_host_pids
+        if message.replays:
+            self._remains.expect(session)
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
@@ -188,7 +197,16 @@ class Clients:
             shards=self._changed_shards(request),
             read_last=self._chunkservers.read_last,
             unreached=self._addresses_of(message.unreached),
+            credit_bytes=self._credit_bytes() if message.replays else None,
         )
+
+    def _credit_bytes(self) -> int:
+        """See J15. Adding up the disks for each heartbeat would cost a large cluster too much."""
+        free, until = self._spare
+        if self._now() >= until or not free:
+            free = self._chunkservers.space(self._limits.credit_margin_bytes)[1]
+            self._spare = free, self._now() + _SPARE_S
+        return free // (CREDIT_DIVISOR * max(1, len(self._sessions)))
 
     def _addresses_of(self, servers: tuple[int, ...]) -> tuple[Replica, ...]:
         connected = map(self._chunkservers.connected, servers)
@@ -251,6 +269,8 @@ class Clients:
 
     def _stat_fs(self, request: Request) -> FsInfo:
         message: StatFs = request.message
+        if self._chunkservers.gathering():
+            raise Failure(Code.OVERLOADED, "the new leader waits for its chunkservers")
         total, free = self._chunkservers.space()
         whole = FsInfo(total, free, queries.counts(self._tables).inodes, free)
         inode = namespace.find_inode(self._tables, message.inode)

@@ -30,6 +30,7 @@ class LiveSession:
     heard_at: float  # boottime
     ttl_s: float
     dropped: bool = False
+    is_expelled: bool = False  # it ends for another reason than silence, and leaves no remains
     registered: bool = False
     registrations: int = 0
     # inode -> number of the last report that had it
@@ -70,10 +71,11 @@ class LiveSessions:
     def end(self, session: int) -> None:
         self._live.pop(session, None)
 
-    def drop(self, session: int, ttl_s: float) -> None:
+    def drop(self, session: int, ttl_s: float, *, is_silent: bool = False) -> None:
         """Refuse the session from now on. It expires `ttl_s` after its last heartbeat."""
         if session in self._live:
             live = self._live[session]
+            live.is_expelled |= not is_silent
             live.dropped, live.ttl_s = True, ttl_s
 
     def find(self, session: int) -> LiveSession | None:

@@ -57,7 +57,7 @@ from master.leases.table import LeaseTable
 from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries, volume_holds, volumes
-from master.state.commands import EndSession, NoteSilence
+from master.state.commands import NoteSilence
 from master.state.mirror import records as mirror
 from master.state.repair import LOST_NAME
 
@@ -124,6 +124,7 @@ class Leases:
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
         self.announce_sizes: Callable[[Container[int] | None], Awaitable[None]]  # `SizeRelay`'s
+        self.commit_end: Callable[[int], Awaitable[None]]  # of a session: `RemainsKeeper`'s
         # Drops the numbers that the gate has reserved.
         self.forget_numbers: Callable[[], None] = required(lambda: None)
         # The rules for sessions with a credential: see `master.access`.
@@ -429,13 +430,12 @@ class Leases:
         self._sessions.drop(session, self._limits.lease_ttl_s)
         self.holders.disregard(session)
 
-    def end_session(self, session: int) -> bool:
-        """Begin to end a session that has been silent for too long. Returns False if that has begun
-        already.
+    def end_session(self, session: int, *, is_silent: bool = False) -> bool:
+        """Begin to end a session. Returns False if that has begun already.
 
-        A client that returns in the meantime is refused.
+        A client that returns in the meantime is refused. Only silence leaves remains (J1).
         """
-        self._sessions.drop(session, 0.0)
+        self._sessions.drop(session, 0.0, is_silent=is_silent)
         self.holders.disregard(session)
         is_new = not self._endings.get(session, False)
         self._endings[session] = True
@@ -445,7 +445,7 @@ class Leases:
     def _lapse(self, session: int) -> None:
         """Take the leases of a silent session. If it may have uncommitted changes, end it."""
         if not self._has_reported_all(session):
-            self.end_session(session)
+            self.end_session(session, is_silent=True)
         self._endings.setdefault(session, False)
         self._begun.set()
 
@@ -488,7 +488,7 @@ class Leases:
             log.warning(text, session, extra=extra)
             # Before the log: a new leader would not know that servers must be notified.
             await self._chunkservers.fence(session)
-            await self.propose(EndSession(session))
+            await self.commit_end(session)
             self._sessions.end(session)
             self.end(session)
             return

@@ -33,12 +33,14 @@ from dfs.messages.locks import (
 from dfs.namespace.locks import Locks, exclude, with_lock
 from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime.broadcast import Broadcast
+from master.clients.remains import RemainsKeeper
 from master.clients.sessions import LiveSessions
 from master.leases.contention import Contention
 from master.leases.leases import Leases
 from master.locks import _volumes
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
+from master.state.remains import NoteLocks
 
 log = logging.getLogger(__name__)
 
@@ -51,8 +53,15 @@ class LockService:
     """The handlers of `ChangeLocks` and `InheritLocks`."""
 
     def __init__(
-        self, shared: Shared, sessions: LiveSessions, leases: Leases, table: LockTable
+        self,
+        shared: Shared,
+        sessions: LiveSessions,
+        leases: Leases,
+        table: LockTable,
+        remains: RemainsKeeper,
     ) -> None:
+        self._remains = remains
+        remains.locked_by, remains.grant = table.locked_by, self._grant_inherited
         self._env, self._raft, self._limits = shared.env, shared.raft, shared.limits
         self._sessions, self._leases, self._table = sessions, leases, table
         self._tables = shared.tables
@@ -97,7 +106,8 @@ class LockService:
         file = self._table.file(message.inode)
         self._hear(request, file)
         file.asking += 1
-        if not self._leases.holders.all_reported() or self._to_be_asked(message, file, ()):
+        is_known = self._leases.holders.all_reported() and not self._to_be_asked(message, file, ())
+        if not is_known or self._due_note(message, file):
             return self._change_later(request, file)
         try:
             return self._decide(request, file)
@@ -136,6 +146,8 @@ class LockService:
                     elif holder := self._to_be_asked(message, file, asked):
                         await self._ask(message.inode, file, holder)
                         asked.add(holder)
+                    elif note := self._due_note(message, file):
+                        await self._remains.note(note)
                     else:
                         return self._decide(request, file)
         finally:
@@ -160,6 +172,14 @@ class LockService:
         if blocker is None or blocker[0] in (message.session, *asked):
             return 0
         return 0 if self._leases.holders.is_silent(blocker[0], self._now()) else blocker[0]
+
+    def _due_note(self, message: ChangeLocks, file: LockedFile) -> NoteLocks | None:
+        """A silent mount has to learn if somebody gets a lock that it had (J3)."""
+        if message.wanted is None or message.asks:
+            return None
+        note = self._remains.due_note(message.inode, message.wanted)
+        is_free = note and not file.first_conflict(message.session, message.wanted, self._now())
+        return note if is_free else None
 
     def _answered(self, inode: int, file: LockedFile) -> None:
         file.asking -= 1
@@ -189,6 +209,8 @@ class LockService:
             file.update(session, held, message.waiting)
             raise _volumes.refusal(message.inode)
         self._promise_next(file)  # this very message may have released a lock
+        if self._due_note(message, file):
+            raise Failure(Code.OVERLOADED, f"a lock of inode {message.inode} is being noted")
         blocker = None if wanted is None else file.first_conflict(session, wanted, self._now())
         if wanted is not None and blocker is None and not message.asks:
             file.update(session, with_lock(held, wanted), message.waiting)
@@ -207,6 +229,8 @@ class LockService:
 
     def _may_keep(self, message: ChangeLocks, file: LockedFile) -> bool:
         others = file.is_used_by_others(message.session) or file.asking > 1
+        if self._remains.watches(message.inode):
+            return False
         return not others and not self._fights.is_fought_over(message.inode, self._now())
 
     def _notify_next(self, inode: int, file: LockedFile) -> None:
@@ -312,6 +336,21 @@ class LockService:
                 raise os_failure(errno.ENOLCK, f"another session has locks of inode {one.inode}")
         self._introduced(message.session, message.locks)
         return Done()
+
+    def _grant_inherited(self, request: Request, wanted: Iterable[FileLocks]) -> list[int]:
+        """Give a mount's new session its old locks. Returns the files where others have them."""
+        session, taken = request.message.session, []
+        self._check_standing(session, request.connection)
+        concerned = self._table.end(session)  # the request may be repeated
+        for one in wanted:
+            file = self._table.file(one.inode)
+            if file.delegate or any(self._is_taken(file, lock) for lock in one.held):
+                taken.append(one.inode)
+            else:
+                file.update(session, one.held, ())
+            self._table.tidy(one.inode)
+        self._notify_all_next(concerned)
+        return taken
 
     def _is_taken(self, file: LockedFile, lock: Lock) -> bool:
         return any(exclude(lock, other) for locks in file.held.values() for other in locks)

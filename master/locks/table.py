@@ -143,6 +143,11 @@ class LockTable:
         """
         return any(session == f.delegate or session in f.held for f in self.files.values())
 
+    def locked_by(self, session: int) -> list[int]:
+        """The files in which the session holds locks, or may."""
+        files = self.files.items()
+        return [inode for inode, file in files if session == file.delegate or session in file.held]
+
     def end(self, session: int) -> list[int]:
         """Remove a session that is over. Returns the files whose locks others may now get."""
         concerned = []

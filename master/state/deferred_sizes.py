@@ -79,6 +79,12 @@ def close_end(transaction: Transaction, command: CloseEnd) -> Done:
         return Done()
     if 0 <= command.end_bytes <= CHUNK_BYTES:
         _take_end(transaction, command)
+    elif transaction.level >= levels.REMAINS:  # J7: the writer has to know the version
+        rows = transaction.rows()
+        inode = rows.inode(command.inode)
+        inode.data_version += 1
+        rows.changed(inode)
+        effects.carry_out(transaction, rows)
     forget(tables, command.inode)
     return Done()
 

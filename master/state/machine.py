@@ -28,6 +28,7 @@ from dfs.messages.credentials import (
 from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
+from dfs.messages.remains import DropRemains
 from dfs.messages.search import ExpectSearch
 from dfs.messages.shards import BindVolume, HoldVolume, PutShard
 from dfs.messages.snapshots import SetAccess, SetSchedule
@@ -80,6 +81,7 @@ from master.state import (
     quotas,
     recovery,
     registry,
+    remains,
     repair,
     replicas,
     reservations,
@@ -283,7 +285,12 @@ def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
 _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     ApplyOperations: _apply_operations,
     BeginSession: sessions.begin_session,
-    EndSession: sessions.end_session,
+    EndSession: remains.end_session,
+    remains.ExpectRemains: remains.expect_remains,
+    remains.LeaveRemains: remains.leave_remains,
+    remains.NoteLocks: remains.note_locks,
+    remains.PassRemains: remains.pass_remains,
+    DropRemains: remains.drop_remains,
     NoteSilence: sessions.note_silence,
     TakeNumbers: numbers.take_numbers,
     reservations.ReserveInodes: reservations.reserve_inodes,

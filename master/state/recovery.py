@@ -67,6 +67,7 @@ from master.state import (
     past,
     records,
     references,
+    remains,
     reservations,
     shards,
     snapshots,
@@ -252,8 +253,9 @@ def _without_sessions(tables: Tables) -> Iterator[WriteBatch]:
     for table in (names.SESSIONS, names.ANSWERS, names.ROOMS):
         for page in _pages(tables, table):
             yield WriteBatch({table: dict.fromkeys(k for k, _ in page)})
-    for page in _pages(tables, names.SETTINGS, reservations.PREFIX, reservations.PREFIX + b"\xff"):
-        yield WriteBatch({names.SETTINGS: dict.fromkeys(k for k, _ in page)})
+    for prefix in (reservations.PREFIX, remains.PREFIX):
+        for page in _pages(tables, names.SETTINGS, prefix, prefix + b"\xff"):
+            yield WriteBatch({names.SETTINGS: dict.fromkeys(k for k, _ in page)})
     yield from _rewritten(tables, names.QUOTAS, lambda k, v: without_promises(key_number(k), v))
     for page in _pages(tables, names.ORPHANS):
         answers = [k for k, v in page if Orphan.decode(v).kind == OrphanKind.ANSWERS]

@@ -141,7 +141,9 @@ class MemoryFile:
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
         return None
 
-    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
+    def write_at_once(
+        self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
+    ) -> bool:
         return False
 
     def write_run(self, run: object, caller: Credentials) -> bool:

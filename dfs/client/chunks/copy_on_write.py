@@ -31,7 +31,7 @@ from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.masters.session import ClientSession, PreallocatedChunk
 from dfs.client.shared import Shared
-from dfs.errors import Failure
+from dfs.errors import FREEING, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ChunkChanged, DataMap, ReadTable, SyncChunk, WriteChunk
 from dfs.messages.common import Done
@@ -84,9 +84,12 @@ class Copies:
             target = await self._shared.places.get(self._shared.servers.to_avoid())
             await self._copy(location, target, write)
         except Failure as failure:
+            if failure.detail == FREEING:
+                raise
             servers = ", ".join(r.address for r in target.replicas) if target else "any server"
             about = self._locations.about(location.index)
-            log.warning("%s: no copy at %s: %s", about, servers, failure.message)
+            level = logging.DEBUG if self._shared.stalls.is_long else logging.WARNING
+            log.log(level, "%s: no copy at %s: %s", about, servers, failure.message)
             if is_last or (target is None and not failure.retryable):
                 raise
             if target is not None and full is not None and failure.errno == errno.ENOSPC:
@@ -107,6 +110,9 @@ class Copies:
         try:
             await self._shared.leader.call(MoveAway(0, tuple(full)), Done)
         except Failure as refusal:
+            if refusal.detail == FREEING:
+                full.clear()
+                raise
             if not refusal.retryable and clock.monotonic() < asked_at + FULL_FOR_S:
                 raise failure from refusal
             full.clear()

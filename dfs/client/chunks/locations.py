@@ -17,6 +17,7 @@ it fails (`may_have_leftovers`). Any other replaces it first, like a shared one.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 
@@ -212,6 +213,16 @@ class ChunkLocations:
                 if index not in self._known:
                     await self._fetch(index, FETCH_CHUNKS)
         return self._known[index]
+
+    async def probably_borrowed(self, index: int) -> int:
+        """Return the blocks that the chunk probably borrows when it is written next."""
+        location = self.known(index)
+        if location is None and index * CHUNK_BYTES < self.committed_bytes:
+            with suppress(Failure):  # the `ChunkWriter` asks again, and decides what that means
+                location = await self.for_read(index)
+        if location is None:
+            return 0
+        return bitmaps.ALL_BLOCKS if location.shared else overlays.borrowed(location)
 
     async def for_write(self, index: int) -> ChunkLocation:
         """Return the chunk's location. Allocates a chunk where there is none. Raises Failure."""

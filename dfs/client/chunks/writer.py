@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
@@ -46,7 +47,7 @@ from dfs.client.chunks.packet import Packet, fields_of
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
-from dfs.errors import THROTTLED, Code, Failure, os_failure
+from dfs.errors import FREEING, FREEING_S, THROTTLED, Code, Failure, no_space, os_failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import (
     ChunkChanged,
@@ -97,6 +98,7 @@ class _Request:
     taken: int = 0  # borrowed blocks that the latest attempt changes
     location: ChunkLocation | None = None  # of the latest attempt; None while masters are asked
     tried_at: float = 0.0  # when the latest attempt began
+    full_since: float = math.inf  # when it first found no space
     redialled: bool = False
     timeouts: int = 0
     mismatches: int = 0
@@ -453,11 +455,19 @@ class ChunkWriter:
             repaired = await self._repair_in_turn(location, failure, request)
         except Failure as last:
             is_full = last is failure and last.errno == errno.ENOSPC
-            if is_full and clock.monotonic() > failed_at + FULL_FOR_S:
-                return  # it has waited while the masters freed space
-            if not self._keeps_waiting(last, request):
+            if is_full or last.detail == FREEING:
+                request.full_since = min(request.full_since, failed_at)
+                is_late = clock.monotonic() > request.full_since + FREEING_S
+                # After a long wait for the masters' answer, the refusal is out of date.
+                may_pass = not is_full or clock.monotonic() > failed_at + FULL_FOR_S
+                goes_on = may_pass and not (is_late or request.backoff.is_over)
+            else:
+                goes_on = self._keeps_waiting(last, request)
+            if not goes_on:
                 if location is not None and request.changes:
                     await self._resync(location)
+                if last.detail == FREEING:
+                    raise no_space(last) from None
                 raise
             repaired = False
         if not repaired:
@@ -604,6 +614,8 @@ class ChunkWriter:
         try:
             await self._locations.move_away(location, full)
         except Failure as refusal:
+            if refusal.detail == FREEING:
+                raise
             if self._shared.hard and refusal.retryable:  # no master has refused it
                 return False
             raise failure from refusal

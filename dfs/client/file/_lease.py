@@ -11,9 +11,8 @@ with the next recall or heartbeat.
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
 
-from dfs.client.file.data_cache import KnownFile
+from dfs.client.file.modification import ChangingFile
 from dfs.client.rows._file_users import FileUser
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
@@ -21,17 +20,18 @@ from dfs.namespace import snapshot_inodes
 
 
 class FileLease:
-    """A handle's view of its file's lease. `begin_write` returns when a write may begin."""
+    """A handle's view of its file's lease."""
 
-    __slots__ = ("_begin_write", "_file", "_leases", "_shared")
+    __slots__ = ("_file", "_leases", "_shared")
 
-    def __init__(
-        self, shared: Shared, file: KnownFile, begin_write: Callable[[], Awaitable[None]]
-    ) -> None:
+    def __init__(self, shared: Shared, file: ChangingFile) -> None:
         self._shared = shared
         self._leases = shared.leases
         self._file = file
-        self._begin_write = begin_write
+
+    def move_to(self, file: ChangingFile) -> None:
+        """Go on in a mount's next session."""
+        self._file = file
 
     @property
     def is_held(self) -> bool:
@@ -64,7 +64,7 @@ class FileLease:
                 is_in_vain = await self._shared.rows.ask_for_lease(self._file.inode)
             except Failure as failure:
                 if failure.errno == errno.ENOENT:
-                    await self._file.size()  # raises ESTALE, with the reason
+                    await self.size()  # raises ESTALE, with the reason
                 raise
             if is_in_vain:
                 await backoff.wait()
@@ -80,15 +80,16 @@ class FileLease:
 
     async def own(self) -> None:
         """Get ownership, and count as a use of the turn. Raises as a write does."""
-        self._file.must_not_be_lost()
-        await self._shared.patiently(self._begin_write, clients=False)
-        self._leases.end_write(self._file.inode)
-        self._file.must_not_be_lost()
+        await self._file.lasting(self._own)
+
+    async def _own(self, file: ChangingFile) -> None:
+        await self._shared.patiently(file.own, clients=False)
+        self._leases.end_write(file.inode)
+        file.must_not_be_lost()
 
     async def size(self) -> int:
         """The file's size as a reader here sees it."""
-        self._file.must_not_be_lost()
-        return await self._file.size()
+        return await self._file.lasting(ChangingFile.size)
 
     def ends_at(self, offset: int) -> bool:
         """Whether an append would go there now. False if that is not known at once."""

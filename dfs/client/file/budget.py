@@ -17,6 +17,7 @@ class ByteBudget:
     def __init__(self, limit_bytes: int, on_shortage: Callable[[], None]) -> None:
         self.limit_bytes = limit_bytes
         self.taken_bytes = 0
+        self._is_suspended = False
         self._on_shortage = on_shortage
         self._waiting: deque[tuple[int, trio.Event]] = deque()
 
@@ -53,8 +54,14 @@ class ByteBudget:
         self.taken_bytes -= size_bytes
         self._grant()
 
+    def suspend(self, is_suspended: bool) -> None:
+        """Grant all requests for now, or stop that. Something else has to bound them meanwhile."""
+        self._is_suspended = is_suspended
+        self._grant()
+
     def _fits(self, size_bytes: int) -> bool:
-        return self.taken_bytes + size_bytes <= self.limit_bytes or not self.taken_bytes
+        fits = self.taken_bytes + size_bytes <= self.limit_bytes
+        return fits or not self.taken_bytes or self._is_suspended
 
     def _grant(self) -> None:
         while self._waiting and self._fits(self._waiting[0][0]):

@@ -9,7 +9,9 @@ a small file's bytes are dropped as soon as the row shows that other clients hav
 from __future__ import annotations
 
 import errno
+from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Concatenate, Self
 
 import msgspec
 
@@ -45,6 +47,8 @@ class KnownFile:
         self._storage_class = attributes.storage_class
         self.history = history
         self.lost: Failure | None = None
+        self.successor: Self | None = None  # has its handles, since a mount's session has ended
+        self.directory = shared.leases.held.directory_of(self.inode)  # only a hint
         self._appending = Lock()  # held from an append's look at the file's end to its write
         self._writing_small = Lock()  # held while it is decided whether the file stays a row
         self._blocks_touched = 0  # of a file with holes, at most, since all was committed
@@ -77,6 +81,21 @@ class KnownFile:
         """Raise ESTALE when the session under which the file was opened is gone."""
         if self.lost is not None:
             raise copy_of(self.lost)
+
+    async def lasting[**P, T](
+        self, call: Callable[Concatenate[Self, P], Awaitable[T]], *args: P.args, **named: P.kwargs
+    ) -> T:
+        """Call a method. If the session ends and the call fails, repeat it in the next (J10)."""
+        file = self
+        while True:
+            try:
+                file.must_not_be_lost()
+                return await call(file, *args, **named)
+            except Failure:
+                if file.successor is None:
+                    raise
+            file = file.successor
+            await self._shared.until_recovered()
 
     @property
     def is_ours(self) -> bool:

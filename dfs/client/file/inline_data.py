@@ -105,10 +105,17 @@ class SmallFile:
         has_space = stop <= max(self._allocated_bytes, len(self._data or b""))
         return has_space or self._shared.leases.small_files
 
-    async def write(self, offset: int, data: Buffer, size_bytes: int, caller: Credentials) -> None:
+    async def write(
+        self,
+        offset: int,
+        data: Buffer,
+        size_bytes: int,
+        caller: Credentials,
+        make_part: Callable[[SetContents], Awaitable[None]],
+    ) -> None:
         """Write within the bounds of a small file, whose size is `size_bytes` now."""
         size_bytes = max(size_bytes, offset + len(data))
-        await self._replace(self._with(offset, data), size_bytes, caller)
+        await self._replace(self._with(offset, data), size_bytes, caller, make_part)
 
     def write_at_once(
         self,
@@ -149,10 +156,16 @@ class SmallFile:
             size_bytes = max(size_bytes, stop * grows)
             data = data.ljust(min(stop, size_bytes), b"\0")
             self._allocated_bytes = max(self._allocated_bytes, stop)
-        await self._replace(data, size_bytes, caller)
+        await self._replace(data, size_bytes, caller, self._make_part)
 
-    async def _replace(self, data: bytes, size_bytes: int, caller: Credentials) -> None:
+    async def _replace(
+        self,
+        data: bytes,
+        size_bytes: int,
+        caller: Credentials,
+        make_part: Callable[[SetContents], Awaitable[None]],
+    ) -> None:
         operation = SetContents(self._inode, data, size_bytes, checksum(data), caller)
         self.invalidate()  # a caller that is cancelled does not know whether this was done
-        await self._make_part(operation)
+        await make_part(operation)
         self._learn(data)

@@ -22,12 +22,13 @@ import msgspec
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.runs import RUN_S, Run, RunLimits
+from dfs.client.replay.journal import Origin, Write
 from dfs.client.rows.local_changes import Extents
 from dfs.errors import os_failure
 from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
-from dfs.messages.operations import SetAttributes
+from dfs.messages.operations import SetAttributes, SetContents
 from dfs.namespace import flags
 from dfs.namespace.permissions import bits_lost_by_change
 from dfs.namespace.records import BLOCK_BYTES_OF_STAT
@@ -35,6 +36,7 @@ from dfs.runtime.network import Buffer
 
 T = TypeVar("T")
 SET_ID_BITS = stat.S_ISUID | stat.S_ISGID
+_EXPECTED_S = 0.01  # between two looks whether other writes have been put
 ALLOCATED_END_BYTES = 1 << 40  # of a file, up to where allocated space behind its end is looked for
 
 
@@ -59,32 +61,42 @@ class ChangingFile(KnownFile):
         """The file is at least so long now: see `dfs.client.file.sizes`."""
         await self._shared.sizes.announce(self.inode, size_bytes)
 
-    def write_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
+    def write_at_once(self, offset: int, data: Buffer, caller: Credentials, appends: bool) -> bool:
         """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
-        leases = self._shared.leases
-        if not leases.begin_write(self.inode):
+        leases, journal = self._shared.leases, self._writes.session.journal
+        if (journal and not journal.free_bytes) or not leases.begin_write(self.inode):
             return False
         try:
             if self._writes.is_clean:
-                return self._write_small_at_once(offset, data, caller)
+                return self._write_small_at_once(offset, data, caller, appends)
             slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
             row = self._look_at_once()
             start_max, stop_max = self._simple_range(row)
             if row is None or offset > start_max or not offset < stop <= stop_max:
                 return False
-            if stop > self._shared.grid.bounds(slot)[1]:
+            if (
+                stop > self._shared.grid.bounds(slot)[1]
+                or len(data) > self._shared.credit.left_bytes
+            ):
                 return False
             if row.quota and not self._reserve_at_once(row, offset, len(data)):
                 return False
             if not self._writes.put_at_once(slot, offset, data, caller):
                 return False
+            if journal:
+                self._writes.note_whole(
+                    self._enter(_entry(self.inode, offset, data, caller, appends))
+                )
         finally:
             leases.end_write(self.inode)
         self._reader.written(slot, offset, stop)
+        self._shared.credit.spend(len(data))
         self._shared.meter.written_bytes += len(data)
         return True
 
-    def _write_small_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
+    def _write_small_at_once(
+        self, offset: int, data: Buffer, caller: Credentials, appends: bool
+    ) -> bool:
         row = self._look_at_once()
         if row is None or row.flags or not len(data):
             return False
@@ -95,8 +107,24 @@ class ChangingFile(KnownFile):
         make_part = self._writes.make_part_at_once
         if not self._small.write_at_once(offset, data, row.size_bytes, caller, make_part):
             return False
+        self._enter_queued(_entry(self.inode, offset, data, caller, appends))
         self._shared.meter.written_bytes += len(data)
         return True
+
+    def _enter(self, write: Write) -> Write:
+        """Put a write into the journal, which the session has (J6)."""
+        session = self._writes.session
+        assert session.journal is not None
+        write.after, origin = session.commits.added, Origin(self.directory, self._storage_class)
+        row = self._shared.leases.held.record(self.inode)
+        session.journal.enter(write, row, self.history.version, origin)
+        return write
+
+    def _enter_queued(self, write: Write) -> None:
+        """The same for a call whose effect is all in the commit queue, or committed."""
+        session = self._writes.session
+        if session.journal is not None and self._shared.leases.is_dirty(self.inode):
+            session.journal.cover(self._enter(write), session.commits.added)
 
     def write_run(self, run: Run, caller: Credentials) -> bool:
         """See `OpenFile.write_run`."""
@@ -111,11 +139,14 @@ class ChangingFile(KnownFile):
             parts = []
             for offset, data in pieces:
                 shared.meter.written_bytes += len(data)
+                shared.credit.spend(len(data))
                 for slot, start, stop in shared.grid.pieces(offset, offset + len(data)):
                     parts.append((slot, start, data[start - offset : stop - offset]))
                     self._reader.written(slot, start, stop)
             if parts:
                 self._writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
+                for offset, data in pieces if self._writes.session.journal else ():
+                    self._writes.note_whole(self._enter(_entry(self.inode, offset, data, caller)))
                 if self.quota and (row := shared.leases.held.record(self.inode)):
                     grows = _in_stat_blocks(max(0, self._writes.end - row.size_bytes))
                     shared.quotas.reserve_at_once(self.inode, self.quota, grows)
@@ -141,7 +172,10 @@ class ChangingFile(KnownFile):
             if stop_max < start_max:
                 return None
         until_s = shared.env.clock.boottime() + min(RUN_S, shared.leases.left_s())
-        return RunLimits(start_max, stop_max, shared.dirty_budget.free_bytes, until_s)
+        free_bytes, journal = shared.dirty_budget.free_bytes, self._writes.session.journal
+        if journal:
+            free_bytes = int(min(free_bytes, journal.free_bytes, shared.credit.left_bytes))
+        return RunLimits(start_max, stop_max, free_bytes, until_s)
 
     def _simple_range(self, row: Attributes | None) -> tuple[int, int]:
         """Return where a simple write begins and ends at the latest; zeros if none is simple.
@@ -166,7 +200,7 @@ class ChangingFile(KnownFile):
                 offset = await self._until_answered(self.size)
                 if before:
                     before(offset)
-                await self._write(offset, data, caller)
+                await self._write(offset, data, caller, appends=True)
         finally:
             self._shared.leases.end_write(self.inode)
         await self.announce_size(offset + len(data))
@@ -177,15 +211,16 @@ class ChangingFile(KnownFile):
         return await self._shared.patiently(ask, clients=False)
 
     async def _begin_write(self, caller: Credentials) -> None:
-        """Get ownership of the file, and keep it until `Leases.end_write`."""
-        await self._own()
+        """Like `own`. Raises Failure if the file takes no writes."""
+        await self.own()
         try:
             self._must_take_writes(await self._look(), caller)
         except BaseException:
             self._shared.leases.end_write(self.inode)
             raise
 
-    async def _own(self) -> None:
+    async def own(self) -> None:
+        """Get ownership of the file, and keep it until `Leases.end_write`."""
         if not self._shared.leases.begin_write(self.inode):
             await self._shared.in_time(partial(self._shared.rows.begin_write, self.inode))
         self._inherit_tail()
@@ -214,32 +249,73 @@ class ChangingFile(KnownFile):
         forbidding = flags.FIXED if changes_mode else flags.IMMUTABLE
         flags.check(row, forbidding, f"write to inode {self.inode}")
 
-    async def _write(self, offset: int, data: Buffer, caller: Credentials) -> None:
+    async def _write(
+        self, offset: int, data: Buffer, caller: Credentials, *, appends: bool = False
+    ) -> None:
         """Take data for the file; no bytes change nothing, as POSIX has it."""
         if not len(data):
             return
         if offset + len(data) > FILE_MAX_BYTES:
             raise os_failure(errno.EFBIG, f"inode {self.inode}")
-        await self._until_answered(partial(self._take, offset, data, caller))
+        session = self._writes.session
+        while session.journal and not session.journal.free_bytes and not session.is_over:
+            await session.journal.until_trimmed()
+        write = Write(self.inode, offset, offset + len(data), data, caller, appends)
+        await self._until_answered(partial(self._take, write))
         self._shared.meter.written_bytes += len(data)
 
-    async def _take(self, offset: int, data: Buffer, caller: Credentials) -> None:
+    async def _take(self, write: Write) -> None:
+        offset, data, caller = write.offset, write.data, write.caller
         async with self._writing_small:
             small = None if self._writes.expected else await self._load_small()
-            if small is not None and self._small.takes(offset + len(data)):
-                await self._small.write(offset, data, await self.size(), caller)
+            if small is not None and self._small.takes(write.stop):
+                size_bytes, write.data = await self.size(), bytes(data)
+                self.must_not_be_lost()
+                await self._small.write(offset, data, size_bytes, caller, self._maker(write))
                 return
             if self.quota:
                 await self._reserve(offset, len(data))
+            if len(data) > self._shared.credit.left_bytes:
+                await self._write_through(write, small)
+                return
+            self._shared.credit.spend(len(data))
             if small is not None:
                 await self._move_to_chunks(small, offset, caller)
             self._writes.expected += 1
+        await self._put_expected(write)
+
+    async def _put_expected(self, write: Write) -> None:
+        """Put a write that is counted in `WriteBack.expected`."""
+        offset, caller, journal = write.offset, write.caller, self._writes.session.journal
         try:
             if not self._tail_is_clean and offset > await self.size():
                 await self._grow(offset, caller)
-            await self._put(offset, data, caller)
+            await self._put(offset, write.data, caller, write if journal else None)
         finally:
             self._writes.expected -= 1
+
+    async def _write_through(self, write: Write, small: bytes | None) -> None:
+        """Write without credit. Other writers of the file wait meanwhile."""
+
+        async def put() -> None:
+            if small is not None:
+                await self._move_to_chunks(small, write.offset, write.caller)
+            self._writes.expected += 1
+            await self._put_expected(write)
+
+        while self._writes.expected:  # these have their credit, and are about to be put
+            await self._shared.env.clock.sleep(_EXPECTED_S)
+        await self._writes.until_stored()
+        await self._writes.write_through(put, write)
+
+    def _maker(self, write: Write) -> Callable[[SetContents], Awaitable[None]]:
+        """Return what carries out a call on a small file, and enters it in the same step."""
+
+        def taken() -> None:
+            if self.lost is None:  # else the leader has carried it out
+                self._enter_queued(write)
+
+        return partial(self._writes.make_part, taken=taken)
 
     async def _reserve(self, offset: int, length_bytes: int) -> None:
         """Reserve quota for what a write may need. Raises EDQUOT."""
@@ -276,13 +352,27 @@ class ChangingFile(KnownFile):
             await self._put(0, small, caller)
         self._small.outgrow(errors)
 
-    async def _put(self, offset: int, data: Buffer, caller: Credentials) -> None:
-        """Take data that is to go to chunks."""
-        for slot, start, stop in self._shared.grid.pieces(offset, offset + len(data)):
-            whole = stop - start == len(data)
-            piece = data if whole else memoryview(data)[start - offset : stop - offset]
-            await self._writes.put(slot, start, piece, caller)
-            self._reader.written(slot, start, stop)
+    async def _put(
+        self, offset: int, data: Buffer, caller: Credentials, write: Write | None = None
+    ) -> None:
+        """Take data that is to go to chunks. With its first part, `write` enters the journal.
+
+        From then on the call succeeds even if the session ends.
+        """
+        is_entered = False
+        try:
+            for slot, start, stop in self._shared.grid.pieces(offset, offset + len(data)):
+                whole = stop - start == len(data)
+                piece = data if whole else memoryview(data)[start - offset : stop - offset]
+                await self._writes.put(slot, start, piece, caller)
+                if write is not None and not is_entered:
+                    self.must_not_be_lost()
+                    write.data, is_entered = bytes(data), True
+                    self._enter(write)
+                self._reader.written(slot, start, stop)
+        finally:
+            if write is not None and is_entered:
+                self._writes.note_whole(write)
 
     # -- sizes and other attributes
 
@@ -296,6 +386,8 @@ class ChangingFile(KnownFile):
             return beside
         if operation.size_bytes is None:
             return await self._set_attributes(operation)
+        if not operation.size_bytes and not operation.grow_only:
+            self._writes.drop_stuck()
         # Not while the file moves to chunks, nor between an append's look at the end and its data.
         async with self._appending, self._writing_small:
             return await self._set_attributes(operation)
@@ -335,6 +427,7 @@ class ChangingFile(KnownFile):
         What was written in it may be lost with it. In a later session the file would get zeros.
         """
         old_end, session = await self.size(), self._writes.session
+        self.must_not_be_lost()
         if await self._load_small() is not None:
             done = await self._shared.local.perform(operation, session=session)
             if isinstance(done, Attributes):
@@ -417,6 +510,12 @@ class ChangingFile(KnownFile):
                 flags.check(row, flags.FIXED, f"fallocate of inode {self.inode}")
             if not await self._clear_small(request):
                 await self._clear_in_chunks(request)
+            if self._writes.session.journal:
+                self.must_not_be_lost()
+                start, stop, clearing, caller, grows = request
+                self._enter_queued(
+                    Write(self.inode, start, stop, b"", caller, False, clearing, grows)
+                )
             if self._shared.sync:  # a new size may be all that has changed
                 await self._shared.commit()
         finally:
@@ -505,6 +604,13 @@ class ChangingFile(KnownFile):
         """Return the first block behind which no space can be freed, as far as is known."""
         has_more = (await self._look()).allocated_bytes > size
         return -(-max(size, ALLOCATED_END_BYTES * has_more) // BLOCK_BYTES)
+
+
+def _entry(
+    inode: int, offset: int, data: Buffer, caller: Credentials, appends: bool = False
+) -> Write:
+    """The journal keeps the data for longer than its caller does. `bytes` are not copied."""
+    return Write(inode, offset, offset + len(data), bytes(data), caller, appends)
 
 
 def _in_stat_blocks(size_bytes: int) -> int:

@@ -45,12 +45,17 @@ class OpenFile:
         self.attributes = attributes
         self.unchanged = unchanged
         self._state = state
-        self._caller = caller
-        self._write = write
-        state._write_handles += write
+        self.caller = caller
+        self.writes = write
+        state.open_handles[self] = None
         self._errors = ErrorCursor(state.errors)
         self._read_ahead = ReadAhead(state.limits)
         self._closed = False
+
+    def move_to(self, state: FileState) -> None:
+        """Go on in a mount's next session."""
+        self._state = state
+        self.lease.move_to(state)
 
     @property
     def size_bytes(self) -> int:
@@ -72,7 +77,7 @@ class OpenFile:
         buffer: do not write to it.
         """
         self.must_be_usable()
-        return await self._state.read(self._read_ahead, offset, length_bytes)
+        return await self._state.lasting(FileState.read, self._read_ahead, offset, length_bytes)
 
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
         """Like `read`, but None unless this machine has the bytes in memory."""
@@ -83,17 +88,22 @@ class OpenFile:
         """For a mount's lanes. None if only `read` may answer at present."""
         return None if self._closed else self._state.settled(self._read_ahead)
 
-    def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
-        """Like `write`, if that is simple and needs no waiting. False: nothing is done."""
+    def write_at_once(
+        self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
+    ) -> bool:
+        """Like `write`, if that is simple and needs no waiting. False: nothing is done.
+
+        `appends`: it stands for `append`, and the file ends at `offset`.
+        """
         self._must_take_changes()
-        return self._state.write_at_once(offset, data, caller or self._caller)
+        return self._state.write_at_once(offset, data, caller or self.caller, appends)
 
     def write_run(self, run: Run, caller: Credentials) -> bool:
         """Let `run` answer writes, and take their data. False: it was not called.
 
         Errors are left for `write` to report.
         """
-        if self._closed or not self._write or self._state.lost or self._errors.fails_write:
+        if self._closed or not self.writes or self._state.lost or self._errors.fails_write:
             return False
         return self._state.write_run(run, caller)
 
@@ -104,7 +114,7 @@ class OpenFile:
         was opened for reading only.
         """
         if not self.write_at_once(offset, data, caller):
-            await self._state.write(offset, data, caller or self._caller)
+            await self._state.lasting(FileState.write, offset, data, caller or self.caller)
 
     async def append(
         self,
@@ -117,7 +127,7 @@ class OpenFile:
         `before` gets the offset before anything is written.
         """
         self._must_take_changes()
-        return await self._state.append(data, caller or self._caller, before)
+        return await self._state.lasting(FileState.append, data, caller or self.caller, before)
 
     @property
     def fails_sync(self) -> bool:
@@ -140,14 +150,15 @@ class OpenFile:
         stop = offset + length_bytes
         for start, end in self._state.steps_of_clearing(offset, stop, clearing):
             self._must_take_changes()
-            await self._state.clear(Fallocate(start, end, clearing, caller or self._caller, grows))
+            request = Fallocate(start, end, clearing, caller or self.caller, grows)
+            await self._state.lasting(FileState.clear, request)
             if grows:
                 await self._state.announce_size(end)
 
     async def seek(self, offset: int, whence: int) -> int:
         """Return where data (SEEK_DATA) or a hole (SEEK_HOLE) is next. ENXIO for none."""
         self.must_be_usable()
-        return await self._state.seek(offset, whence)
+        return await self._state.lasting(FileState.seek, offset, whence)
 
     async def clone(
         self,
@@ -171,9 +182,12 @@ class OpenFile:
             return None
         if await source._state.size() - source_offset < least_bytes:
             return None
-        done = await self._state.clone(
-            source._state, source_offset, offset, length_bytes, caller or self._caller
-        )
+
+        async def clone(state: FileState) -> int | None:
+            user = caller or self.caller
+            return await state.clone(source._state, source_offset, offset, length_bytes, user)
+
+        done = await self._state.lasting(clone)
         if done:
             await self._state.announce_size(offset + done)
         return done
@@ -183,9 +197,9 @@ class OpenFile:
 
         Unless they have to ask this client for the file first, this waits for it.
         """
-        if self._write:
+        if self.writes:
             self._state.note_closed()
-        if self._write and self._state.closes_at_once:
+        if self.writes and self._state.closes_at_once:
             self.must_be_usable()
             self._state.send_all()
             self._errors.after_flush()
@@ -195,8 +209,8 @@ class OpenFile:
     async def flush(self) -> None:
         """Return when all data is on all replicas and the size committed at the masters."""
         self.must_be_usable()
-        await self._state.flush()
-        if self._write:
+        await self._state.lasting(FileState.flush_through_replay)
+        if self.writes:
             self._errors.after_flush()
 
     async def sync(self, *, only_data: bool = False) -> None:
@@ -206,7 +220,7 @@ class OpenFile:
         opened for reading only. With `only_data` the file's times may be lost: fdatasync(2).
         """
         self.must_be_usable()
-        await self._state.sync(only_data=only_data)
+        await self._state.lasting(FileState.sync, only_data=only_data)
         self._errors.after_sync()
 
     async def close(self) -> None:
@@ -217,17 +231,18 @@ class OpenFile:
         if self._closed:
             return
         self._closed = True
-        if self._write:
-            self._state._write_handles -= 1
-            self._state.note_closed()
+        del self._state.open_handles[self]
+        state = self._state  # a successor would not count this handle
+        if self.writes:
+            state.note_closed()
         try:
-            if self._write and self._state.lost is None and not self._state.closes_at_once:
-                with self._state.patience():
-                    await self._state.flush()
-            if self._write:
+            if self.writes and state.lost is None and not state.closes_at_once:
+                with state.patience():
+                    await state.flush()
+            if self.writes:
                 self._errors.at_close()
         finally:
-            self._state.release()
+            state.release()
 
     def must_be_usable(self) -> None:
         """Raise Failure when the handle is closed, or lost with its session."""
@@ -241,6 +256,6 @@ class OpenFile:
 
     def _must_take_changes(self) -> None:
         self.must_be_usable()
-        if not self._write:
+        if not self.writes:
             raise os_failure(errno.EBADF, f"inode {self.inode} is open for reading only")
         self._errors.before_write()

@@ -2,7 +2,8 @@
 
 `dfs.client.file.data_cache` has what the file is, `dfs.client.file.modification` how it changes.
 This module adds the file's lifecycle: it stays until the last handle is closed and everything is
-written, or until the session ends and takes along what was not written.
+written, or until the session ends. That takes along what was not written, unless the client is a
+mount: then the journal has it, and the handles move to a successor (J8).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack
 from functools import partial
+from typing import Protocol, Self
 
 import trio
 
@@ -22,14 +24,18 @@ from dfs.client.file.data_versions import History
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.reader import ReadAhead
+from dfs.client.masters.session import expired
 from dfs.client.prefetch.first_read import FirstRead
+from dfs.client.replay.journal import Change
+from dfs.client.rows._file_users import FileUser
 from dfs.client.shared import BUFFERED_S, Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, CONTENTS_MAX_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import ALLOCATED_PER_BYTE
-from dfs.messages.operations import CloneChunks
+from dfs.messages.metadata import Numbered
+from dfs.messages.operations import CloneChunks, CommitWrite
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
 from dfs.namespace.snapshot_inodes import is_history
@@ -38,6 +44,16 @@ from dfs.runtime.shielding import run_shielded
 
 AGAIN_S = 1.0  # until a closed file is tried again that could not be committed
 READ_ROUNDS = 6  # of a file that is truncated again and again
+
+
+class Handle(Protocol):
+    """An `OpenFile`, as its file sees it."""
+
+    attributes: Attributes
+    caller: Credentials
+    writes: bool
+
+    def move_to(self, state: FileState) -> None: ...
 
 
 class FileState(ChangingFile):
@@ -55,13 +71,20 @@ class FileState(ChangingFile):
         super().__init__(shared, attributes, history, created=created)
         self._on_released = on_released
         self.handles = 0  # the last one is kept until its data is written
-        self._write_handles = 0
+        self.open_handles: dict[Handle, None] = {}  # that programs have not closed
         self.first_read: FirstRead | None = None
         self._read_bytes = 0
 
     def new_lease(self) -> FileLease:
         """For a handle. If the file kept it, only the garbage collector could free the two."""
-        return FileLease(self._shared, self, self._own)
+        return FileLease(self._shared, self)
+
+    def pending_times(self) -> Change | None:
+        """Return the mtime of uncommitted writes, as an entry of the journal."""
+        if self.is_clean:
+            return None
+        commit = CommitWrite(self.inode, 0, self._writes.caller, mtime_ns=self._writes.mtime_ns)
+        return Change(Numbered(0, commit), ())
 
     def note_closed(self) -> None:
         """A program has closed a descriptor through which it could write."""
@@ -90,6 +113,7 @@ class FileState(ChangingFile):
                 await self._look()
             if invalidations == self._invalidations:
                 break
+        self.must_not_be_lost()  # the data may lack what was written last
         self._read_bytes += len(data)
         self._shared.meter.read_bytes += len(data)
         return data
@@ -166,7 +190,7 @@ class FileState(ChangingFile):
         others not. A caller that is killed before that clears nothing: other clients may have
         written there since.
         """
-        await self._own()
+        await self.own()
         try:
             await self._appending.acquire()
         except BaseException:
@@ -238,7 +262,9 @@ class FileState(ChangingFile):
                 caller=caller,
             )
             try:
-                perform = partial(self._shared.sessions.perform, operation)
+                perform = partial(
+                    self._shared.sessions.perform, operation, session=self._writes.session
+                )
                 await self._shared.quotas.patiently(perform)
             except Failure as failure:
                 if failure.errno == errno.EOPNOTSUPP:
@@ -266,6 +292,13 @@ class FileState(ChangingFile):
         """Return when all written data is on its replicas and committed, or counted as an error."""
         await self._writes.flush()
 
+    async def flush_through_replay(self) -> None:
+        """The same, also for data of an earlier session. Raises if the file is lost meanwhile."""
+        await self._writes.flush()
+        await self._shared.until_recovered()
+        if self._writes.session.journal:
+            self.must_not_be_lost()
+
     async def sync(self, *, only_data: bool = False) -> None:
         """As `flush`, and durable, also what other clients have written.
 
@@ -289,6 +322,11 @@ class FileState(ChangingFile):
     async def sync_own(self) -> None:
         """As `sync`, but only what was written here."""
         await self._writes.sync()
+
+    def drop_stuck(self) -> None:
+        """The file is about to lose its last name. Data that waits for space would hold that up."""
+        if not any(handle.writes for handle in self.open_handles):
+            self._writes.drop_stuck()
 
     def send_all(self) -> None:
         self._writes.send_all()
@@ -329,12 +367,31 @@ class FileState(ChangingFile):
             self._on_released(self)
         self._shared.sessions.close_inode(self.inode)
 
-    def lose(self) -> None:
-        """The session has expired: nothing can be written any more, and handles are stale."""
-        text = f"inode {self.inode}: the session has expired, the file must be opened again"
-        self.lost = Failure(Code.NO_SESSION, text, errno=errno.ESTALE)
+    def lose(self, failure: Failure) -> FileUser | None:
+        """Nothing can be written any more, and calls raise that failure. Returns the user."""
+        self.lost = failure
         self.history.version, self.history.others_synced = None, False
         self._reader.invalidate()
-        self._shared.leases.note_closed(self.inode)
         text = f"inode {self.inode}: the session has expired, what was written last is lost"
         self._writes.abandon(Failure(Code.NO_SESSION, text, errno=errno.EIO))
+        return self._shared.leases.note_closed(self.inode)
+
+    def renew(self) -> Self | None:
+        """A mount's session has ended: move the handles to a successor, if there are any."""
+        user, old, handles = self.lose(expired()), self.history, list(self.open_handles)
+        # What is still in progress here must not change what the successor knows.
+        history = History(unsynced=old.unsynced, errors=old.errors, closed_at=old.closed_at)
+        if not handles:
+            return None
+        new = type(self)(self._shared, handles[0].attributes, history, self._on_released)
+        new.directory, new.handles, new.open_handles = (
+            self.directory,
+            len(handles),
+            self.open_handles,
+        )
+        self.successor = new
+        self._shared.leases.set_user(self.inode, user)
+        for handle in handles:
+            self._shared.sessions.current.opens.add(self.inode)
+            handle.move_to(new)
+        return new

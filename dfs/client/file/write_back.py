@@ -9,7 +9,8 @@ leaves a prefix of its writes behind (C4). Times alone may be committed earlier 
 
 An error of a packet, a commit or a sync is counted (`WriteErrors`), and the data is gone then, as
 with a local file system. To a hard client (`Shared.hard`) it is no error that servers are
-unavailable: the data waits here, and so do flushes and syncs.
+unavailable: the data waits here, and so do flushes and syncs. A mount's data also waits like that
+for space (`FileSpace`).
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from __future__ import annotations
 import errno
 import logging
 import math
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property, partial
 
 import trio
 
-from dfs.chunk import bitmaps
-from dfs.client.chunks import _whole_blocks, overlays
+from dfs.client.chunks import _whole_blocks
 from dfs.client.chunks._carried_write import CarriedWrite
 from dfs.client.chunks.fan_out import FanOut, Series
 from dfs.client.chunks.locations import ChunkLocations
@@ -33,6 +34,8 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_versions import History
 from dfs.client.file.deferred_size import DeferredSize
 from dfs.client.file.dirty import PIECE_OVERHEAD_BYTES, DirtyBuffer, Piece, Uncommitted
+from dfs.client.file.space import FileSpace
+from dfs.client.replay.journal import Write
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
@@ -40,6 +43,7 @@ from dfs.messages.chunks import RUNS_MAX, Clearing
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import CommitWrite, SetContents
+from dfs.rpc.calls import copy_of
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
@@ -74,6 +78,7 @@ class WriteBack:
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
         self._uncommitted = Uncommitted(self._dirty.oldest)
+        self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
         self._committing_end: int | None = None  # of the file with the commit in progress, if any
         self._deferred_size = DeferredSize(shared, inode, locations, history)
@@ -95,6 +100,7 @@ class WriteBack:
         self._is_batched = False  # the first packet is with `WriteBatches`; later ones wait for it
         self._abandoned = False
         self._is_left = False
+        self._space = FileSpace(shared)
         # Writes about to be put here; not 0: the file is not a small one any more.
         self.expected = 0
 
@@ -159,6 +165,8 @@ class WriteBack:
 
     def _take(self, slot: int, start: int, data: Buffer, caller: Credentials) -> None:
         self._shared.dirty_budget.taken_bytes -= len(data) + PIECE_OVERHEAD_BYTES  # an estimate
+        if self._abandoned and self.session.journal is not None:
+            return  # the caller sees that the file is lost
         self.put_answered(((slot, start, data),), caller, self._shared.leases.now_ns())
 
     def put_answered(
@@ -172,12 +180,62 @@ class WriteBack:
             self._end = max(self._end, start + len(data))
             self._written_bytes += len(data)
         self.mtime_ns = self.written_ns = written_ns
+        if not self._space.is_refusable:
+            self._space.accepted = self._dirty.writes
         if 2 * budget.taken_bytes > budget.limit_bytes and not self._is_bound_for_batch():
             self._dirty.make_all_due()
         self._pump()
         if not self._is_aging:
             self._is_aging = True
             self._shared.nursery.start_soon(self._age)
+
+    def note_whole(self, write: Write) -> None:
+        """All parts of a write that is in the journal have been put."""
+        write.last_part = self._dirty.writes
+        self._journaled.append(write)
+
+    def _cover(self, below: int, *, is_durable: bool = False) -> None:
+        """The writes below that number are part of the file once the queue is committed (J6).
+
+        `is_durable`: they are so already, by a deferred size.
+        """
+        journal, commits = self.session.journal, self.session.commits
+        if journal is not None and not self._abandoned:
+            while self._journaled and self._journaled[0].last_part < below:
+                journal.cover(self._journaled.popleft(), 0 if is_durable else commits.added)
+            journal.trim(commits.done)
+
+    async def until_stored(self) -> None:
+        """Return when all data is on its replicas, or has failed. Raises while it lacks space."""
+        await self._drain(unless_stuck=True)
+        if self._space.stuck and self._space.refusal is not None:
+            raise copy_of(self._space.refusal)
+
+    async def write_through(self, put: Callable[[], Awaitable[None]], write: Write) -> None:
+        """Have `put` put the write, and wait for the replicas (J16). Raises ENOSPC and EDQUOT.
+
+        No other write may be put meanwhile.
+        """
+        old_end = max(self.end, self._locations.committed_bytes)
+        self._space.is_refusable, self._space.refusal = True, None
+        try:
+            await put()
+        finally:
+            self._space.is_refusable = False
+        await self._drain()
+        if self._space.refusal is not None and not self._abandoned:
+            self._end = min(self._end, old_end)
+            self._uncommitted.truncate(old_end)
+            if write in self._journaled and self.session.journal is not None:
+                self._journaled.remove(write)
+                self.session.journal.drop(write)
+            raise copy_of(self._space.refusal)
+
+    def drop_stuck(self) -> None:
+        """The file is about to be removed or emptied. Drop the data that waits for space."""
+        if self._space.stuck:
+            self._space.accepted = 0
+            self._shared.dirty_budget.give_back(self._dirty.discard_unsent())
 
     def _is_bound_for_batch(self) -> bool:
         """If so, sending a part of the file early would cost its disks more than all of it."""
@@ -213,6 +271,8 @@ class WriteBack:
         if not self.is_clean:
             await self._drain()
             await self._commit()
+        if self._journaled and self.is_clean:  # they have needed no commit, or have failed
+            self._cover(self._dirty.oldest())
         if self._deferred_size.is_noted:
             await self._void_note()
         self._release_quota()
@@ -225,6 +285,7 @@ class WriteBack:
     def leave(self) -> None:
         """The file is closed. Opening it again makes another `WriteBack`, which reserves quota."""
         self._is_left = True
+        self._cover(self._dirty.oldest())
         # The callbacks refer to the file. Only the garbage collector could free such a cycle.
         self._on_committed = self._on_lost = lambda: None
         self._on_sent = lambda _: None
@@ -252,6 +313,7 @@ class WriteBack:
         not_copied = (index for index in chunks if index != self._last_copied)
         due = dict.fromkeys([*not_copied, *self._unsynced.chunks()])
         if sends_end and not due and self._deferred_size.may_send_end():
+            self._cover(self._dirty.oldest(), is_durable=True)
             return
         if not due:
             await self._commit(open_ended=is_often)
@@ -309,7 +371,7 @@ class WriteBack:
         await self._writer.finish_truncate(size_bytes)
 
     def abandon(self, failure: Failure) -> None:
-        """The file is lost: drop what was not sent, and report `failure`."""
+        """The file is lost: drop what was not sent. Without a journal, report `failure`."""
         self._abandoned = True
         if not self.is_clean:
             self._failed(failure)
@@ -369,7 +431,7 @@ class WriteBack:
 
         This bounds the memory for old bytes, and lets reads, transfers and syncs overlap.
         """
-        borrowed = await self._borrowed(message[0].index)
+        borrowed = await self._locations.probably_borrowed(message[0].index)
         parts = _whole_blocks.divided(message, borrowed) if borrowed else [message]
         if len(parts) == 1:
             await self._send(message)
@@ -380,16 +442,6 @@ class WriteBack:
         self._shared.meter.in_flight_packets += len(parts) - 1
         for part in parts:
             self._shared.nursery.start_soon(self._send_part, part)
-
-    async def _borrowed(self, index: int) -> int:
-        """Return the blocks that the chunk probably borrows when it is written next."""
-        location = self._locations.known(index)
-        if location is None and index * CHUNK_BYTES < self._locations.committed_bytes:
-            with suppress(Failure):  # the `ChunkWriter` asks again, and decides what that means
-                location = await self._locations.for_read(index)
-        if location is None:
-            return 0
-        return bitmaps.ALL_BLOCKS if location.shared else overlays.borrowed(location)
 
     @cached_property
     def _filling(self) -> trio.Semaphore:
@@ -403,10 +455,12 @@ class WriteBack:
         write = self._write_with_end if message[0].note else self._writer.write
         try:
             location = await self._write_in_batch(message[0]) if self._is_batched else None
-            location = location or await write(*message)
+            location = location or await self._space.write(
+                write, message, self._progress.notify_all
+            )
         except Failure as failure:
             self._dirty.finished(message)
-            self._failed(failure)
+            self._failed(failure, is_refusal=self._space.is_lacking(failure))
         else:
             self._dirty.finished(message)
             self._acknowledge(message, location)
@@ -491,22 +545,25 @@ class WriteBack:
         self._last_copied = source.index
         self._synced(source.index, self._unsynced.acknowledged, source)
 
-    def _failed(self, failure: Failure) -> None:
-        self._shared.meter.write_errors += 1
-        if self._history.closed_at is not None:
-            self._shared.note_lost()
-        self._errors.add(failure)
+    def _failed(self, failure: Failure, *, is_refusal: bool = False) -> None:
+        if is_refusal:
+            self._errors.note_refusal()
+        elif not (self._abandoned and self.session.journal):
+            self._shared.meter.write_errors += 1
+            if self._history.closed_at is not None:
+                self._shared.note_lost()
+            self._errors.add(failure)
         self._end = max(self._dirty.end(), self._uncommitted.end(), self._committing_end or 0)
         self._on_lost()
 
-    async def _drain(self) -> None:
+    async def _drain(self, *, unless_stuck: bool = False) -> None:
         """Return when everything written before is on its replicas, or has failed."""
         mark = self._dirty.writes
         self._may_batch = False
         if self._is_batched:
             self._shared.write_batches.send_now()
         self.send_all()
-        while self._dirty.oldest() <= mark:
+        while self._dirty.oldest() <= mark and not (unless_stuck and self._space.stuck):
             await self._progress.wait()
 
     async def _sync_chunk(self, index: int) -> None:
@@ -516,7 +573,7 @@ class WriteBack:
         except Failure as failure:
             if failure.code is Code.ERRNO and failure.errno == errno.ENOENT:
                 self._synced(index, covers, None)  # the file is no more
-            else:
+            elif not (self._abandoned and self.session.journal):  # else a replay syncs it
                 self._errors.add(failure)  # and the chunk stays unsynced
         else:
             self._synced(index, covers, location)
@@ -632,8 +689,10 @@ class WriteBack:
         `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
+            below = self._dirty.oldest()
             end = self._uncommitted.take(0 if self._locations.has_news else self._time_committed)
             if end is None:
+                self._cover(below)
                 self._deferred_size.known(has_all=not self._uncommitted)
                 return
             self._committing_end = end
@@ -641,7 +700,8 @@ class WriteBack:
             try:
                 if not await self._has_moved():
                     self._committing_end = 0
-                    self._failed(self._errors.newest())  # this is lost as well
+                    last = self._space.refusal or self._errors.newest()  # this is lost as well
+                    self._failed(last, is_refusal=last is self._space.refusal)
                     return
                 if self._abandoned:
                     return
@@ -662,6 +722,7 @@ class WriteBack:
                 )
 
                 def taken() -> None:
+                    self._cover(below)
                     self._on_committed()
                     self._locations.reported(report)
                     self._locations.taken_reported(own)

@@ -23,27 +23,33 @@ from dfs.rpc.calls import copy_of
 class WriteErrors:
     """One file's errors. They outlive its handles."""
 
-    __slots__ = ("_newest", "count", "raised", "reported")
+    __slots__ = ("_newest", "count", "losses", "raised", "reported")
 
     def __init__(self) -> None:
-        self.count = 0
-        self.reported = 0  # up to which of them a `write` or `sync` has reported
+        self.count = 0  # of all failures: chunks may have leftovers after each
+        self.losses = 0  # those that have lost accepted data
+        self.reported = 0  # up to which of the losses a `write` or `sync` has reported
         self.raised = 0  # up to which of them any call has, even one whose errors are often ignored
         self._newest: Failure | None = None
 
     def add(self, failure: Failure) -> None:
         self.count += 1
+        self.losses += 1
         self._newest = failure
 
+    def note_refusal(self) -> None:
+        """Data has failed that no program takes for written (J16)."""
+        self.count += 1
+
     def newest(self) -> Failure:
-        """Return what went wrong last, as a new exception each time."""
+        """Return the last loss, as a new exception each time."""
         assert self._newest is not None, "no write error"
         return copy_of(self._newest)
 
     def raise_unreported(self) -> None:
         """Raise what no `write` or `sync` has reported yet."""
-        if self.reported < self.count:
-            self.reported = self.raised = self.count
+        if self.reported < self.losses:
+            self.reported = self.raised = self.losses
             raise self.newest()
 
 
@@ -52,41 +58,41 @@ class ErrorCursor:
 
     def __init__(self, errors: WriteErrors) -> None:
         self._errors = errors
-        self._opened_at = errors.count
-        self._by_write = self._by_any = errors.count
+        self._opened_at = errors.losses
+        self._by_write = self._by_any = errors.losses
         self._by_sync = errors.reported
 
     @property
     def fails_write(self) -> bool:
         """Whether the next write has to report an error."""
-        return self._by_write < self._errors.count
+        return self._by_write < self._errors.losses
 
     @property
     def fails_sync(self) -> bool:
-        return self._by_sync < self._errors.count
+        return self._by_sync < self._errors.losses
 
     def before_write(self) -> None:
-        if self._by_write < self._errors.count:
-            self._by_write = self._errors.count
+        if self._by_write < self._errors.losses:
+            self._by_write = self._errors.losses
             self._report()
 
     def after_flush(self) -> None:
-        if max(self._by_sync, self._opened_at) < self._errors.count:
+        if max(self._by_sync, self._opened_at) < self._errors.losses:
             self._raise()
 
     def after_sync(self) -> None:
         if self.fails_sync:
-            self._by_sync = self._by_write = self._errors.count
+            self._by_sync = self._by_write = self._errors.losses
             self._report()
 
     def at_close(self) -> None:
-        if self._by_any < self._errors.count:
+        if self._by_any < self._errors.losses:
             self._raise()
 
     def _report(self) -> None:
-        self._errors.reported = self._errors.count
+        self._errors.reported = self._errors.losses
         self._raise()
 
     def _raise(self) -> None:
-        self._by_any = self._errors.raised = self._errors.count
+        self._by_any = self._errors.raised = self._errors.losses
         raise self._errors.newest()

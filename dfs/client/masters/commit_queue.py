@@ -22,6 +22,7 @@ from typing import Protocol
 import trio
 
 from dfs.client.masters.merging import merged
+from dfs.client.replay.journal import Change, Journal
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Numbered
@@ -54,6 +55,7 @@ class _Change:
     numbered: Numbered
     size_bytes: int
     inodes: Collection[int]
+    entry: Change | None  # for a journal
 
 
 class CommitQueue:
@@ -67,10 +69,12 @@ class CommitQueue:
         on_over: Callable[[Collection[int]], None],  # for the inodes that a change was about
         loss: Loss,
     ) -> None:
+        self.journal: Journal | None = None  # with one, the session's end loses nothing
         self._env, self._limits, self._sender, self._on_over = env, limits, sender, on_over
         self._loss = loss
         self.most_changes = limits.behind_changes  # fewer under a rate limit
         self._waiting: deque[_Change] = deque()
+        self._batch: list[_Change] = []  # in flight
         self._bytes = 0
         self.added = self.done = 0  # changes, since the session began
         self._needed = 0  # up to which of them reading data back depends on
@@ -81,7 +85,14 @@ class CommitQueue:
         self._progress = Broadcast()  # whenever a batch is committed, or all is lost
         self._lost: Failure | None = None  # what has lost changes of this session
 
-    def add(self, numbered: Numbered, inodes: Collection[int], *, only_times: bool = False) -> None:
+    def add(
+        self,
+        numbered: Numbered,
+        inodes: Collection[int],
+        *,
+        only_times: bool = False,
+        entry: Change | None = None,
+    ) -> None:
         """Add a change that has just been answered, and the inodes that it changed.
 
         `only_times`: data can be read back without this change.
@@ -90,10 +101,11 @@ class CommitQueue:
         if both is not None:
             numbered = both
             before = self._waiting.pop()
+            entry = before.entry and before.entry._replace(numbered=both)
             self._bytes -= before.size_bytes
             self.added -= 1  # a task that waits for it waits for both now
             self._on_over(before.inodes)
-        change = _Change(numbered, len(encode(numbered)), inodes)
+        change = _Change(numbered, len(encode(numbered)), inodes, entry)
         self._waiting.append(change)
         self._bytes += change.size_bytes
         self.added += 1
@@ -107,6 +119,14 @@ class CommitQueue:
     def uncommitted(self) -> int:
         """How many changes wait, or are in flight."""
         return self.added - self.done
+
+    @property
+    def in_flight(self) -> int:
+        return len(self._batch)
+
+    def entries(self) -> list[Change]:
+        """The journal's entries of the changes that are not committed, in order."""
+        return [change.entry for change in (*self._batch, *self._waiting) if change.entry]
 
     @property
     def is_full(self) -> bool:
@@ -155,8 +175,8 @@ class CommitQueue:
             raise Failure(Code.UNAVAILABLE, text, errno=errno.EIO)
 
     def lose(self, failure: Failure) -> None:
-        """The session is over: changes that are not committed are lost."""
-        if self.done < self.added:
+        """The session is over: changes that are not committed are lost, or left to a replay."""
+        if self.done < self.added and self.journal is None:
             text = "%s: %d changes of names and attributes are lost: %s"
             log.error(text, self._env.name, self.added - self.done, failure.message)
             self._lost = self._loss.unreported = failure
@@ -209,7 +229,7 @@ class CommitQueue:
         return batch
 
     async def _send(self, batch: list[_Change]) -> None:
-        mark = self.done + len(batch)
+        mark, self._batch = self.done + len(batch), batch
         try:
             await self._sender.submit_done(tuple(change.numbered for change in batch))
         except Failure as failure:
@@ -217,5 +237,8 @@ class CommitQueue:
         finally:
             for change in batch:
                 self._on_over(change.inodes)
-        self.done = max(self.done, mark)
+        self.done, self._batch = max(self.done, mark), []
+        if self.journal is not None:
+            self.journal.batch_sequence = 0
+            self.journal.trim(self.done)
         self._progress.notify_all()

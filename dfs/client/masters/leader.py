@@ -4,7 +4,8 @@ Owns the guess at the leader's address, to which requests go. The answer NOT_LEA
 one. After silence or a lost connection the next known master is asked, with jittered waits in
 between, until `limits.retry_for_s` are over. So an election shows as a stall. A server that does
 not have our key, or is no master, is skipped, unless all of them are like that. For a mount at a
-mirror, the time in which a round lands does not count.
+mirror, the time in which a round lands does not count. For any mount, only the time counts in which
+the masters answer (J8).
 
 The leader keeps volatile state of this client, such as its open inodes. `introduce` sends it that
 state on each new connection, before any other request. It does so again after a master has said
@@ -23,8 +24,8 @@ from typing import TypeVar
 import trio
 
 from dfs.client.meter import ClientMeter
-from dfs.config import Client
-from dfs.errors import LANDING, LEADS, QUEUED, THROTTLED, Code, Failure
+from dfs.config import Client, Rpc
+from dfs.errors import FREEING, LANDING, LEADS, QUEUED, THROTTLED, Code, Failure
 from dfs.messages.cluster import GetMasters, Masters
 from dfs.rpc import Connection, Pool
 from dfs.rpc.admission import CROWDED, REVOKED
@@ -42,6 +43,7 @@ A = TypeVar("A")
 # After these failures a master may have carried out the request.
 AMBIGUOUS = frozenset({Code.OUTCOME_UNKNOWN, Code.CONNECTION_LOST, Code.TIMEOUT})
 
+SILENT_BEATS = 5  # heartbeats without any answer, from which on the masters count as away
 LOG_AFTER_S = 10.0  # without any answer, until the log says so: longer than an election takes
 LOG_EVERY_S = 60.0  # at most, about requests that the leader postpones
 
@@ -56,6 +58,18 @@ class Attempts:
     asked: set[str] = field(default_factory=set)  # addresses that failed
     strangers: set[str] = field(default_factory=set)  # addresses, lately, with another key
     postponed_at: float = math.inf  # when a leader first answered that the call has to wait
+
+
+class _PatientBackoff(Backoff):
+    """Is over only when the masters have been answering for all of its time."""
+
+    def __init__(self, env: Env, limits: Rpc, for_s: float, leader: Leader) -> None:
+        super().__init__(env, limits, for_s)
+        self._needed_s, self._leader = for_s, leader
+
+    @property
+    def is_over(self) -> bool:
+        return super().is_over and self._leader.answering_s() >= self._needed_s
 
 
 class Leader:
@@ -85,6 +99,49 @@ class Leader:
         self.servers_in_zone: frozenset[int] = frozenset()
         self.waits_for_first = False  # without end: no master has answered this client yet
         self.waits_for_landings = False  # at a mirror, however long they take
+        self.is_patient = False  # see `_PatientBackoff`
+        self._answered_at = self._answering_since = -math.inf  # monotonic
+        self._resumed: trio.Event | None = None  # while requests are held back
+
+    def take_after(self, other: Leader) -> None:
+        """Begin with what another client of the same masters has found out."""
+        self._masters, self._address = other._masters, other._address
+
+    def backoff(self) -> Backoff:
+        """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""
+        if self.is_patient:
+            return _PatientBackoff(self._env, self._rpc, self._limits.retry_for_s, self)
+        return Backoff(self._env, self._rpc, self._limits.retry_for_s)
+
+    def answering_s(self) -> float:
+        """For how long the masters have been answering without a break."""
+        now = self._env.clock.monotonic()
+        is_silent = now - self._answered_at > SILENT_BEATS * self._limits.sign_of_life_s
+        return 0.0 if is_silent else now - self._answering_since
+
+    def _note_answer(self) -> None:
+        now = self._env.clock.monotonic()
+        if now - self._answered_at > SILENT_BEATS * self._limits.sign_of_life_s:
+            self._answering_since = now
+        self._answered_at = now
+
+    @property
+    def holds_requests(self) -> bool:
+        return self._resumed is not None
+
+    def hold_requests(self) -> None:
+        """Send nothing until `resume_requests`."""
+        self._resumed = self._resumed or trio.Event()
+
+    def resume_requests(self) -> None:
+        resumed, self._resumed = self._resumed, None
+        if resumed is not None:
+            resumed.set()
+
+    async def until_resumed(self) -> None:
+        """Return in a step in which no requests are held back."""
+        while self._resumed is not None:
+            await self._resumed.wait()
 
     async def call(self, message: Message, answer: type[A]) -> A:
         """Return the leader's answer. Raises its Failure, or the last one when time is up (EIO)."""
@@ -165,15 +222,19 @@ class Leader:
         attempts = attempts or Attempts()
         patience_s = math.inf if self.waits_for_first else self._limits.retry_for_s
         patience_s = patience_s if retry_for_s is None else retry_for_s
-        backoff = Backoff(self._env, self._rpc, patience_s)
+        is_usual = retry_for_s is None and not self.waits_for_first
+        backoff = self.backoff() if is_usual else Backoff(self._env, self._rpc, patience_s)
 
         async def attempt() -> A:
             connection = None
             while connection is None:
+                if self._resumed is not None:
+                    await self.until_resumed()
                 attempts.address = self._address
                 connection = await self._introduced(attempts.address)
             answer = await talk(connection)
             self._answered.notify_all()
+            self._note_answer()
             self._meter.unanswered_since = None
             self.waits_for_first = False
             self._log_leader(attempts.address)
@@ -211,7 +272,7 @@ class Leader:
         attempts.asked.add(attempts.address)
         if failure.code is not Code.UNAUTHENTICATED:
             attempts.strangers.clear()
-            return not failure.retryable
+            return not failure.retryable or failure.detail == FREEING  # writers decide on that
         if failure.detail == REVOKED:
             return True
         attempts.strangers.add(attempts.address)

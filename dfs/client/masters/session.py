@@ -13,7 +13,7 @@ has beside (leases, locks, open files, the connection to the leader) is notified
 If a session ends while
 
     a batch is being sent      its operations go to the next session, unless one of them may have
-                               been carried out: that one fails
+                               been carried out: that one fails, or gets its inherited answer
     an answer is in flight     the task that waits for it holds the session that is over, so what
                                the answer gives is lost with that session
     it is being introduced the introduction fails, and the next session is opened in its place
@@ -25,14 +25,19 @@ from __future__ import annotations
 
 import errno
 from collections import Counter, defaultdict, deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import trio
 
 from dfs.client.masters.commit_queue import CommitQueue
 from dfs.client.meter import ClientMeter
+from dfs.client.replay.journal import Change, Journal, Leftover
 from dfs.errors import Code, Failure
-from dfs.messages.metadata import Replica
+from dfs.messages.metadata import Answer, Replica
+
+UNDONE = "undone"  # as `detail` of NO_SESSION: the call has had no effect, and can be repeated
 
 
 @dataclass(slots=True)
@@ -133,6 +138,10 @@ class ClientSession:
     _scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     sequence: SequenceNumbers = field(default_factory=SequenceNumbers)
     opens: Opens = field(default_factory=Opens)
+    journal: Journal | None = None  # of a mount
+    # Once it is over: the answers that were in flight, if its remains have had them.
+    inherited: dict[int, Answer] | None = None
+    is_adopted: bool = False  # a replay has opened it, and this client has not reported to it yet
 
     # Taken from the masters in advance, by `Numbers`, `ChunkPreallocator` and `QuotaReservations`:
     inode_numbers: deque[int] = field(default_factory=deque)  # replaced for each leader
@@ -152,6 +161,13 @@ class ClientSession:
         """End the session, and its work with it."""
         self.is_over = True
         self._scope.cancel()
+
+    def close_journal(self, times: list[Change]) -> Leftover:
+        """Return the journal of a session that ends. `times` follow its last change."""
+        assert self.journal is not None
+        commits, following = self.commits, self.sequence.following
+        changes = [*commits.entries(), *times]
+        return self.journal.close(self.number, following, changes, commits.done, commits.in_flight)
 
     def must_not_be_over(self) -> None:
         """Raise NO_SESSION for what may not be done in a later session."""
@@ -181,4 +197,14 @@ def cut_off() -> Failure:
 
 def expired() -> Failure:
     """The error for what belongs to a session that is over."""
-    return Failure(Code.NO_SESSION, "the session has expired", errno=errno.EIO)
+    return Failure(Code.NO_SESSION, "the session has expired", errno=errno.EIO, detail=UNDONE)
+
+
+@contextmanager
+def ignoring_undone() -> Iterator[None]:
+    """Suppress the failure of a call that the end of its session has stopped in time."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.detail != UNDONE:
+            raise

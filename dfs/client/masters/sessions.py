@@ -8,6 +8,7 @@ waiting: the operation is driven to its end here.
 A session that the masters no longer know is replaced by a new one. Open files are lost with it
 (`on_lost`). Operations that cannot have been carried out are sent again in the new session. The
 others fail with NO_SESSION, since it cannot be known any more whether they were carried out.
+A mount loses neither: see `keep_journals` and `dfs.client.replay`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
+from typing import Protocol
 
 import trio
 from msgspec.structs import replace
@@ -29,12 +31,13 @@ from dfs.client.masters.commit_queue import CommitQueue, Loss
 from dfs.client.masters.leader import Attempts, Leader
 from dfs.client.masters.session import ClientSession, expired
 from dfs.client.meter import ClientMeter
+from dfs.client.replay.journal import Journal
 from dfs.client.rights import ClientRights
 from dfs.client.rows.dependent_caches import Attempt
 from dfs.client.rows.leases import Leases
 from dfs.client.snapshot_pause import Pause
 from dfs.config import ClientLimits, Rpc
-from dfs.errors import REPORT_AGAIN, Code, Failure
+from dfs.errors import FREEING, FREEING_S, QUEUED, REPORT_AGAIN, Code, Failure, no_space
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.credentials import Credential, RateLimits
@@ -97,12 +100,18 @@ class _Pending:
     attempt: Attempt | None  # set if it keeps something locked in caches, and can be begun again
     session: ClientSession | None  # the only one in which it may be carried out; None: any
     keep_open: bool  # the caller takes the handle of the created file
-    give_up_at: float  # monotonic
+    backoff: Backoff  # after refusals
+    is_abandoned: bool = False  # by its caller
+    full_since: float = math.inf  # monotonic; when it was first refused for lack of space
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Answer | Failure | None = None
     sent_in: ClientSession | None = None  # where it has the number `sequence`
     sequence: int = 0
-    backoff: Backoff | None = None  # from its first refusal on
+
+
+class OnEnding(Protocol):
+    def __call__(self, session: ClientSession, *, is_refused: bool) -> None:
+        """Take the journal, and hold back requests. `is_refused`: the masters refused a change."""
 
 
 class Sessions:
@@ -125,9 +134,9 @@ class Sessions:
         self._leases, self._nursery, self._on_lost = leases, nursery, on_lost
         self._cluster, self._description, self._meter = cluster, description, meter
         leader.introduce = self.introduce
-        self.locking = FileLocking(
-            env, limits, leader, leases, nursery, lambda: self.lose(self.current)
-        )
+        self.locking = FileLocking(env, limits, leader, leases, nursery, self.lose)
+        self._new_journal: Callable[[], Journal | None] = lambda: None
+        self._on_ending: OnEnding | None = None
         self.root_inode = ROOT_INODE
         self.credential: Credential | None = None  # known once a session was opened with one
         self._loss = Loss()
@@ -156,6 +165,7 @@ class Sessions:
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
         self.on_rate_limits: Callable[[], None] = lambda: None
+        self.on_credit: Callable[[int | None], None] = lambda _: None  # as in `Registered`
         self.born_ns = 0  # of the state that the masters must have; 0: any
         self.shards = Shards()  # the others, if this is shard 0
         self.on_shards: Callable[[Shards], None] = lambda _: None
@@ -170,6 +180,19 @@ class Sessions:
     def commits(self) -> CommitQueue:
         """The session's changes that the masters do not know yet."""
         return self.current.commits
+
+    def keep_journals(self, new_journal: Callable[[], Journal], on_ending: OnEnding) -> None:
+        """Have each session keep a journal, from the present one on, which has done nothing yet."""
+        self._new_journal, self._on_ending = new_journal, on_ending
+        self.current.journal = self.commits.journal = new_journal()
+        self._leader.is_patient = True
+
+    def continue_session_of(self, other: Sessions) -> None:
+        """Go on in another client's session, in which nothing is in progress (J10)."""
+        session = self.current
+        session.number, session.is_adopted = other.id, True
+        session.sequence.following = other.current.sequence.following
+        self._introductions = max(self._introductions, other._introductions)
 
     async def keep(self) -> None:
         """Keep the session alive until cancelled."""
@@ -266,9 +289,10 @@ class Sessions:
         attempt = self._leases.caches.attempt(operation)
         if attempt is not None and attempt.conflicts():
             raise attempt.begin_again()
+        if self.current.journal is not None:
+            self.current.journal.note_request(operation, self._leases.held)
         beside = await self._leases.begin_request(operation)
-        give_up_at = self._env.clock.monotonic() + self._limits.retry_for_s
-        pending = _Pending(operation, beside, attempt, session, keep_open, give_up_at)
+        pending = _Pending(operation, beside, attempt, session, keep_open, self._leader.backoff())
         if isinstance(operation, OF_DATA):
             self._nursery.start_soon(self._submit, [pending])
         else:
@@ -297,6 +321,8 @@ class Sessions:
         session.must_not_be_over()
         sequence = session.sequence
         numbered = tuple(replace(one, sequence=sequence.take()) for one in operations)
+        if session.journal is not None:
+            session.journal.batch_sequence = numbered[0].sequence
         message = SubmitDone(session.number, sequence.answered_below(), numbered)
         try:
             submitted = await self._leader.ask(lambda: message, Submitted, retry_for_s=math.inf)
@@ -304,12 +330,14 @@ class Sessions:
                 if isinstance(answer, Refused):
                     what = for_log(one.operation)
                     log.error("%s: refused: %s: %s", self._env.name, what, answer.message)
+                    self.lose(session, is_refused=True)
                     raise Failure(Code.NO_SESSION, answer.message, errno=errno.EIO)
         except Failure as failure:
             if failure.code is not Code.NO_SESSION:
                 text = "%s: no master takes what was changed here: %s"
                 log.error(text, self._env.name, failure.message)
-            self.lose(session)  # the rows cached here contain changes that are lost
+            # The rows cached here contain changes that the masters lack.
+            self.lose(session, is_refused=failure.code is not Code.NO_SESSION)
             raise
         for one in numbered:
             sequence.unanswered.pop(one.sequence, None)
@@ -332,7 +360,7 @@ class Sessions:
             self._leases.end_request(pending.operation, pending.beside)
         elif pending.keep_open and isinstance(pending.outcome, Attributes):
             self.close_inode(pending.outcome.inode)
-        pending.keep_open, pending.give_up_at = False, -math.inf
+        pending.keep_open, pending.is_abandoned = False, True
 
     def _send_waiting(self) -> None:
         while self._submits < self._limits.submits_in_flight and (batch := self._next_batch()):
@@ -374,9 +402,11 @@ class Sessions:
                     for pending in batch:
                         self._give_number_back(pending)
                     await self._submit(batch)
-                    return
-            for pending in batch:
-                self._finish(pending, failure)
+                else:
+                    await self._settle(batch, failure)
+            else:
+                for pending in batch:
+                    self._finish(pending, failure)
         else:
             for pending, answer in zip(batch, answers, strict=True):
                 self._take_answer(pending, answer, attempts.doubtful)
@@ -401,6 +431,8 @@ class Sessions:
         for pending in batch:
             if pending.sent_in is not session:
                 pending.sent_in, pending.sequence = session, session.sequence.take()
+                if session.journal is not None:
+                    session.journal.asked[pending.sequence] = pending.operation
         operations = tuple(Numbered(p.sequence, p.operation, p.beside) for p in batch)
         return Submit(session.number, session.sequence.answered_below(), operations)
 
@@ -417,24 +449,51 @@ class Sessions:
         failure = Failure(code, answer.message, errno=answer.errno, detail=answer.detail)
         if failure.retryable and attempt and not doubtful and attempt.conflicts():
             self._finish(pending, attempt.begin_again())
-        elif failure.retryable and self._env.clock.monotonic() < pending.give_up_at:
+        elif failure.detail == FREEING and isinstance(pending.operation, OF_DATA):
+            self._finish(pending, failure)  # the chunk's writer decides how long it waits
+        elif failure.detail == FREEING and self._has_waited_for_space(pending):
+            self._finish(pending, no_space(failure))
+        elif failure.retryable and not (pending.is_abandoned or pending.backoff.is_over):
             if not doubtful:
                 self._give_number_back(pending)
             self._nursery.start_soon(self._send_again, pending, doubtful)
         else:
             self._finish(pending, failure)
 
+    def _has_waited_for_space(self, pending: _Pending) -> bool:
+        now = self._env.clock.monotonic()
+        pending.full_since = min(pending.full_since, now)
+        return now > pending.full_since + FREEING_S or pending.backoff.is_over
+
     async def _send_again(self, pending: _Pending, doubtful: int) -> None:
         """Send one operation alone. It may wait for a silent client, and others need not."""
-        pending.backoff = pending.backoff or Backoff(self._env, self._rpc)
         await self._env.clock.sleep(min(pending.backoff.next_s(), _REFUSED_PAUSE_MAX_S))
         if doubtful and pending.sent_in is not self.current:
             text = "the session has expired: whether this was done is not known"
-            self._finish(pending, Failure(Code.NO_SESSION, text, errno=errno.ESTALE))
+            await self._settle([pending], Failure(Code.NO_SESSION, text, errno=errno.ESTALE))
         else:
             await self._submit([pending], doubtful)
 
+    async def _settle(self, batch: list[_Pending], failure: Failure) -> None:
+        """End operations that may have been carried out in a session that is over."""
+        await self._leader.until_resumed()
+        undone = []
+        for pending in batch:
+            inherited = pending.sent_in.inherited if pending.sent_in else None
+            if inherited is None:
+                self._finish(pending, Failure(failure.code, failure.message, errno=failure.errno))
+            elif pending.sequence in inherited:
+                self._take_answer(pending, inherited[pending.sequence], 0)
+            else:
+                self._give_number_back(pending)
+                undone.append(pending)
+        if undone:
+            await self._submit(undone)
+
     def _finish(self, pending: _Pending, outcome: Answer | Failure) -> None:
+        session = pending.sent_in
+        if session and session.journal and not (session.is_over or isinstance(outcome, Failure)):
+            session.journal.versions.note_answer(pending.operation, outcome)
         self._give_number_back(pending)
         self._leases.end_request(pending.operation, pending.beside)
         pending.outcome = outcome
@@ -448,6 +507,8 @@ class Sessions:
     def _give_number_back(self, pending: _Pending) -> None:
         if pending.sent_in is not None:
             pending.sent_in.sequence.unanswered.pop(pending.sequence, None)
+            if pending.sent_in.journal is not None:
+                pending.sent_in.journal.asked.pop(pending.sequence, None)
             pending.sent_in = None
 
     # -- beginning and losing the session
@@ -465,6 +526,8 @@ class Sessions:
                 if failure.code is not Code.NO_SESSION:
                     raise
                 self.lose(session)
+        if self._leader.holds_requests:
+            raise Failure(Code.UNAVAILABLE, "a replay comes first", detail=QUEUED)
         message = OpenSession(self._description, OURS, self.born_ns)
         opened: SessionOpened = (await connection.call(message, timeout_s=timeout_s)).message
         about = f"the master at {connection.peer.address}"
@@ -503,6 +566,8 @@ class Sessions:
             # that there is no inode under them.
             session.inode_numbers = deque()
             held, owned = self._leases.introducing()
+            if session.is_adopted:  # whatever caches still have is from before
+                held, owned = b"", 0
             self._introductions += 1
             number, locks = self._introductions, self.locking.introducing()
         opens = session.opens.report_all()
@@ -521,6 +586,7 @@ class Sessions:
             lacks_lanes=self.lacks_lanes,
             lacks_root=self.lacks_root,
             lacks_host_pids=self.lacks_host_pids,
+            replays=session.journal is not None,
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()
@@ -530,6 +596,18 @@ class Sessions:
         if locks and not registered.holds:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
+        if session.is_adopted and introduces and registered.introduced:
+            session.is_adopted, registered = False, replace(registered, holds=False)
+        self._learn(registered, introduces=introduces)
+        self.pause.answered(registered, turn)
+        self._leases.confirmed(registered, sent_at)
+        if introduces and registered.introduced:
+            self._leases.introduced(connection)
+            self.locking.introduced(connection)
+        return registered
+
+    def _learn(self, registered: Registered, *, introduces: bool) -> None:
+        """Take what the answer to a heartbeat says about the cluster."""
         self.level = max(self.level, registered.level)
         if registered.shards is not None:
             self.shards = registered.shards
@@ -539,6 +617,7 @@ class Sessions:
         if registered.limits is not None:
             self.rate_limits = registered.limits
             self.on_rate_limits()
+        self.on_credit(registered.credit_bytes)
         self.read_last = registered.read_last
         self.on_unreached(registered.unreached)
         self.cleaning = registered.cleaning
@@ -546,33 +625,33 @@ class Sessions:
         self.leader_passes_sizes = registered.passes_sizes
         self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions
-        self.pause.answered(registered, turn)
-        self._leases.confirmed(registered, sent_at)
-        if introduces and registered.introduced:
-            self._leases.introduced(connection)
-            self.locking.introduced(connection)
-        return registered
 
     def _begin(self) -> ClientSession:
         """Begin a session that the masters have not opened yet."""
         commits = CommitQueue(self._env, self._limits, self, self._leases.committed, self._loss)
         session = self._leases.session = ClientSession(commits)
+        session.journal = commits.journal = self._new_journal()
         self._nursery.start_soon(session.run)
         return session
 
-    def lose(self, session: ClientSession) -> None:
+    def lose(self, session: ClientSession, *, is_refused: bool = False) -> None:
         """The masters do not know that session any more: it ends, and the next one begins."""
         if session.is_over or not session.number or self._ends:  # at the end we close it ourselves
             return
-        text, extra = "%s: session %#x has expired: files open are lost", _extra(session)
-        log.error(text, self._env.name, session.number, extra=extra)
+        if self._on_ending is None:
+            text = "%s: session %#x has expired: files open are lost"
+            log.error(text, self._env.name, session.number, extra=_extra(session))
+        else:
+            text = "%s: session %#x has ended: programs wait until its journal is replayed"
+            log.warning(text, self._env.name, session.number, extra=_extra(session))
+            self._on_ending(session, is_refused=is_refused)
         self._meter.lost_sessions += 1
         session.end()
         self.current = self._begin()
         changed = self._leases.dirty()
         session.commits.lose(expired())
         self._leases.lose()
-        self.locking.lose()
+        self.locking.lose(keeps_held=self._on_ending is not None)
         self._leader.reset_introduction()
         self._on_lost(changed)
 

@@ -456,6 +456,10 @@ class HeldRows:
         """A directory in which the inode has or had a name; 0 if none is known."""
         return self._inodes.get(inode, UNKNOWN).directory
 
+    def note_directory(self, inode: int, directory: int) -> None:
+        """This client has made the inode there."""
+        self._inodes[inode].directory = directory
+
     def count_names(self, directory: int) -> int:
         """How many names the directory's listing has, as far as it is known."""
         names = self._inodes.get(directory, UNKNOWN).names

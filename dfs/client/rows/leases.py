@@ -149,12 +149,12 @@ class Leases:
         else:
             self._users[inode] = user
 
-    def note_closed(self, inode: int) -> None:
-        """The file's last handle is closed, or lost."""
-        self._users.pop(inode, None)
+    def note_closed(self, inode: int) -> FileUser | None:
+        """The file's last handle is closed, or lost. Returns its user."""
         self._waivers.pop(inode, None)
         self._undropped.pop(inode, None)
         self.turns.clean_tails.pop(inode, None)
+        return self._users.pop(inode, None)
 
     def inode_at(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to, 0 for none; None if only the leader knows."""

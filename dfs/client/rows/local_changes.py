@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from dfs.client.masters.session import ClientSession
+from dfs.client.replay.journal import Found, found_by
 from dfs.client.rows.cache import HeldRows, Missing
 from dfs.client.rows.inode_numbers import Numbers
 from dfs.client.rows.leases import Leases
@@ -102,6 +103,16 @@ class Extents:
     changed: Mapping[bytes, bytes | None] = field(default_factory=dict)
 
 
+class Repeated(NamedTuple):
+    """An operation of an earlier session: the number of its new inode, and its condition.
+
+    `check` gets the rows that the operation finds now, and may raise Failure.
+    """
+
+    number: int
+    check: Callable[[Found], None]
+
+
 class _RowsHere(Rows):
     """Rows with inodes that need not be decoded for each operation."""
 
@@ -127,6 +138,7 @@ class LocalChanges:
         *,
         session: ClientSession | None = None,
         extents: Extents | None = None,
+        repeated: Repeated | None = None,
     ) -> Attributes | Done | None:
         """Return the answer; None if the leader has to carry out the operation. Raises its refusal.
 
@@ -152,9 +164,10 @@ class LocalChanges:
                 return None
             if session is not None:
                 session.must_not_be_over()
-            if (kind.grows and self._leases.full) or (kind.creates and not self._numbers.ready()):
+            lacks_number = kind.creates and not (repeated or self._numbers.ready())
+            if lacks_number or (kind.grows and self._leases.full):
                 return None
-            outcome = self._try(operation, kind, extents)
+            outcome = self._try(operation, kind, extents, repeated)
             if isinstance(outcome, Use):
                 await self._quotas.take(outcome)
                 continue
@@ -174,7 +187,7 @@ class LocalChanges:
             fetched = await self._own(operation, tuple(asked))
             if fetched is not None:
                 if not isinstance(operation, OF_FILE):
-                    self._raise_refusal(operation, kind, fetched)
+                    self._raise_refusal(operation, self._spare(kind, repeated), kind, fetched)
                     self._note_denied(operation)
                 return None
         return None
@@ -188,13 +201,20 @@ class LocalChanges:
             operation = leases.rights.mapped(operation)
         return isinstance(self._try(operation, _KINDS[SetContents], None), Done)
 
-    def _raise_refusal(self, operation: Operation, kind: _Kind, fetched: HeldRows) -> None:
+    def _spare(self, kind: _Kind, repeated: Repeated | None) -> int:
+        """The number for the operation's new inode; 0 for none."""
+        if not kind.creates:
+            return 0
+        return repeated.number if repeated else self._numbers.next()
+
+    def _raise_refusal(
+        self, operation: Operation, number: int, kind: _Kind, fetched: HeldRows
+    ) -> None:
         """Raise the Failure with which the operation ends on these rows, if it does.
 
         The rows are true at this moment. That is enough for a refusal: it changes nothing, so it
         needs no ownership.
         """
-        number = self._numbers.next() if kind.creates else 0
         if kind.creates and not number:
             return  # the leader will decide
         with suppress(Missing):
@@ -302,14 +322,18 @@ class LocalChanges:
         return was_nameless != (inode.number in self._leases.session.opens)
 
     def _try(
-        self, operation: Operation, kind: _Kind, extents: Extents | None
+        self,
+        operation: Operation,
+        kind: _Kind,
+        extents: Extents | None,
+        repeated: Repeated | None = None,
     ) -> Attributes | Done | list[Wanted] | Use | None:
         """Carry out the operation, or return what is missing: rows, or else a quota reservation.
 
         None: only the leader can do it.
         """
         leases, held = self._leases, self._leases.held
-        now_ns, spare = leases.now_ns(), self._numbers.next() if kind.creates else 0
+        now_ns, spare = leases.now_ns(), self._spare(kind, repeated)
         rows = _RowsHere(held, now_ns, spare)
         if extents is not None:
             held.extents = extents.known()
@@ -330,6 +354,8 @@ class LocalChanges:
             return [Wanted(inode, own=True) for inode in lacking] + next_ones
         if any(map(self._is_for_the_leader, touched)):
             return None
+        if repeated:
+            repeated.check(found_by(operation, held))
         commit = operation if type(operation) is CommitWrite else None
         needed = self._quotas.needed(touched)
         if needed:
@@ -338,20 +364,30 @@ class LocalChanges:
                 return use
             self._quotas.spend(needed, 0 if commit is None else commit.inode)
         if touched:
-            if number:
+            if number and not repeated:
                 self._numbers.take()
-                leases.created(number)
-            only_times = commit is not None and _changes_times(commit, held, touched)
-            changes = rows.changes_beside_inodes()
-            held.change(touched, changes)
-            if extents is not None:
-                extents.changed = changes.get(EXTENTS, {})
-            leases.changed(inodes)
-            if type(operation) is RemoveDirectory:
-                self._last_rmdir_ns = now_ns
-            numbered = Numbered(0, operation, (), number, now_ns)
-            self._leases.session.commits.add(numbered, inodes, only_times=only_times)
+            self._change(Numbered(0, operation, (), number, now_ns), rows, touched, extents)
         return answer
+
+    def _change(
+        self, numbered: Numbered, rows: Rows, touched: list[Inode], extents: Extents | None
+    ) -> None:
+        """Take the rows that an operation has changed, and have it committed."""
+        leases, held, operation = self._leases, self._leases.held, numbered.operation
+        session, inodes = leases.session, [inode.number for inode in touched]
+        entry = session.journal.change(numbered, held, touched) if session.journal else None
+        only_times = type(operation) is CommitWrite and _changes_times(operation, held, touched)
+        changes = rows.changes_beside_inodes()
+        held.change(touched, changes)
+        if numbered.number:
+            leases.created(numbered.number)
+            held.note_directory(numbered.number, getattr(operation, "parent", 0))
+        if extents is not None:
+            extents.changed = changes.get(EXTENTS, {})
+        leases.changed(inodes)
+        if type(operation) is RemoveDirectory:
+            self._last_rmdir_ns = numbered.at_ns
+        session.commits.add(numbered, inodes, only_times=only_times, entry=entry)
 
 
 def _directories_of(operation: Operation) -> list[int]:

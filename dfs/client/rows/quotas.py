@@ -102,7 +102,7 @@ class QuotaReservations:
                 waits = failure.errno == errno.EDQUOT and failure.detail == PROMISED
                 if not waits or self._env.clock.monotonic() >= give_up_at:
                     raise
-            await self._give_back_all()
+            await self.give_back_all()
             await self._env.clock.sleep(AGAIN_S)
 
     async def _in_turn(self, work: Callable[[], Awaitable[None]]) -> None:
@@ -188,9 +188,9 @@ class QuotaReservations:
             if not self._sessions.current.reservations:
                 await taken.wait()
             await self._env.clock.sleep(self._limits.quota_keep_s)
-            await self._give_back_all()
+            await self.give_back_all()
 
-    async def _give_back_all(self) -> None:
+    async def give_back_all(self) -> None:
         session = self._sessions.current
         for quota in list(session.reservations):
             await self._in_turn(partial(self._give_back, session, quota))

@@ -49,6 +49,7 @@ PER_SHARD = (
 UNROUTED = (
     *("OpenSession", "CloseSession", "RegisterOpens", "InheritLocks", "GetRows", "ReturnLeases"),
     *("Submit", "SubmitDone", "TakeInodes", "TakeChunks", "MoveAway", "AnnounceSize"),
+    *("Inherit", "DropRemains"),
     *("ReportAccess", "ReportUse", "GatewayKeys", "SearchReport"),
     *("RegisterServer", "Heartbeat", "TellEpochs", "CountMissingDisks", "GetAdmissions"),
     *("ReportReplicas", "ReportSuspicions", "ReportBusy"),

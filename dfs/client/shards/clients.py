@@ -17,6 +17,7 @@ import trio
 
 from dfs._parallel import for_each
 from dfs.client.client import SILENCE_S, Client, no_shard
+from dfs.client.replay.recovery import Recovery
 from dfs.errors import Code, Failure
 from dfs.messages.shards import Shard, Shards
 from dfs.namespace.shard_inodes import shard_of
@@ -113,6 +114,8 @@ class ShardClients:
         endpoint = home.endpoint.in_shard(shard.number)
         client = Client(home.env, config, endpoint, home.nursery, home.description)
         client.take_after(self.home)
+        if home.recovery is not None:
+            Recovery(client)
         client.shared.sessions.born_ns = shard.born_ns
         self._open[shard.number] = client
         self._divide_dirty_bytes()

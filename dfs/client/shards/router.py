@@ -21,10 +21,11 @@ from msgspec.structs import replace
 
 from dfs import config as configuration
 from dfs.client.access_times import AccessTimes
-from dfs.client.client import Client, no_shard, open_client
+from dfs.client.client import Client, no_shard
 from dfs.client.file.open_file import OpenFile
 from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
+from dfs.client.opening import open_client
 from dfs.client.rows.dependent_caches import Caches
 from dfs.client.shards import _discarded, copy_moves, crossings, isolation
 from dfs.client.shards._routing import subject_of as subject_of
@@ -65,7 +66,7 @@ class Router(Client):
     def __init__(self, home: Client, *, orders_removals: bool = True) -> None:
         self._home, self.shared = home, home.shared
         self.use, self.prefetcher = home.use, home.prefetcher
-        self._clients = ShardClients(home, self._give_caches)
+        self._clients = ShardClients(home, self._take_in)
         self._crossings = crossings.Crossings(self._clients)
         self._removals = RemovalOrder(self._clients, is_on=orders_removals)
         self._caches: Caches | None = None
@@ -74,6 +75,7 @@ class Router(Client):
         self._only: int | None = None
         self.locking = cast(FileLocking, ShardLocking(home, self._owner, self.open_clients))
         self.access_times = cast(AccessTimes, ShardAccessTimes(home, self._owner))
+        self._take_in(home)
         home.shared.sessions.on_shards = self._learn
         self._learn(home.shared.sessions.shards)
 
@@ -95,6 +97,11 @@ class Router(Client):
         self._caches = caches
         for client in self._clients:
             self._give_caches(client)
+
+    def _take_in(self, client: Client) -> None:
+        self._give_caches(client)
+        if client.shared.recovery is not None:  # a rescue folder may have to be in another shard
+            client.shared.recovery.rescuer = self
 
     def _give_caches(self, client: Client) -> None:
         if (caches := self._caches) is not None:
@@ -422,7 +429,7 @@ class Router(Client):
 
     async def commit(self, inode: int = 0) -> None:
         if inode or not self._routes:
-            await self._owner(inode).commit()
+            await self._owner(inode).commit(inode)
         else:
             await with_each(isolation.used_clients(self), Client.commit)
 

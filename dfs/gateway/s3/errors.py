@@ -129,7 +129,8 @@ def of_failure(failure: Failure) -> S3Error:
         return S3Error("SlowDown", failure.message, failure.headers)
     if isinstance(failure, MirrorError):
         return S3Error("ServiceUnavailable", failure.message)
-    if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
+    is_errno = failure.code is Code.ERRNO or failure.errno == errno.ENOSPC  # also from a disk
+    if is_errno and failure.errno in _OF_ERRNO:
         return S3Error(*_OF_ERRNO[failure.errno])
     if failure.retryable or failure.code in (Code.UNAVAILABLE, Code.NO_SESSION, Code.TIMEOUT):
         return S3Error("ServiceUnavailable", "the cluster does not answer just now; try again")

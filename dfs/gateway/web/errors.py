@@ -89,7 +89,8 @@ def of_failure(failure: Failure) -> WebError:
         return WebError(415, "no_preview", "The server lacks a library.", "Its log names it.")
     if isinstance(failure, EncryptedError):
         return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
-    if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:
+    is_errno = failure.code is Code.ERRNO or failure.errno == errno.ENOSPC  # also from a disk
+    if is_errno and failure.errno in _OF_ERRNO:
         return WebError(*_OF_ERRNO[failure.errno])
     if failure.retryable or failure.code is Code.NO_SESSION or failure.errno == errno.EBUSY:
         text = "The cluster does not answer just now."

@@ -1,0 +1,83 @@
+"""What becomes of a mount's data when the cluster has no space for it: rules J16 and J17.
+
+Data whose write has returned is *accepted*, and waits. Other data is refused. Writes are numbered
+as in the file's `DirtyBuffer`.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable
+
+from dfs.client.chunks.packet import Packet
+from dfs.client.shared import Shared
+from dfs.errors import Failure
+from dfs.messages.metadata import ChunkLocation
+
+AGAIN_S = 1.0  # between two attempts of data that waits for space
+
+
+class FileSpace:
+    """The lack of space, as one open file meets it."""
+
+    __slots__ = ("_shared", "accepted", "is_refusable", "refusal", "stuck")
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self.accepted = 0  # number of the newest accepted write
+        self.is_refusable = False  # whether the writes that are put now are not accepted yet
+        self.refusal: Failure | None = None  # the latest
+        self.stuck = 0  # messages that wait
+
+    def is_lacking(self, failure: Failure) -> bool:
+        """Whether the failure is one for which data waits, or a write is refused."""
+        is_mount = self._shared.sessions.current.journal is not None
+        return is_mount and failure.errno in (errno.ENOSPC, errno.EDQUOT)
+
+    async def write(
+        self,
+        write: Callable[..., Awaitable[ChunkLocation]],
+        message: list[Packet],
+        on_stuck: Callable[[], None],
+    ) -> ChunkLocation:
+        """Write the message. If it has accepted data, repeat that until there is space."""
+        answer = await self._try(write, message)
+        if isinstance(answer, Failure):
+            answer = await self._wait(write, message, answer, on_stuck)
+        return answer
+
+    async def _try(
+        self, write: Callable[..., Awaitable[ChunkLocation]], message: list[Packet]
+    ) -> ChunkLocation | Failure:
+        try:
+            return await write(*message)
+        except Failure as failure:
+            if not self.is_lacking(failure):
+                raise
+            self.refusal = failure
+            return failure
+
+    async def _wait(
+        self,
+        write: Callable[..., Awaitable[ChunkLocation]],
+        message: list[Packet],
+        answer: ChunkLocation | Failure,
+        on_stuck: Callable[[], None],
+    ) -> ChunkLocation:
+        shared, oldest = self._shared, min(packet.oldest for packet in message)
+        self.stuck += 1
+        try:
+            with shared.credit.stuck():
+                while isinstance(answer, Failure):
+                    if oldest > self.accepted:
+                        raise answer
+                    on_stuck()
+                    shared.stalls.failed(self, answer, ("space",))
+                    await shared.env.clock.sleep(AGAIN_S)
+                    if oldest <= self.accepted:
+                        answer = await self._try(write, message)
+                return answer
+        finally:
+            self.stuck -= 1
+            if not self.stuck:
+                shared.stalls.over(self)

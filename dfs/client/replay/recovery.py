@@ -1,0 +1,331 @@
+"""Takes a mount from a session that has ended into the next one: rules J8 to J10 and J13.
+
+From `begin` until the hand-over, the mount's own client has no session and sends no request. So
+only one recovery runs at a time. Rescues follow in the background, one after the other.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import errno
+import logging
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import partial
+
+import trio
+
+from dfs._parallel import for_each
+from dfs.client.client import Client
+from dfs.client.masters.session import ClientSession
+from dfs.client.replay.journal import Change, Journal, Leftover, Origin
+from dfs.client.replay.repetition import LOCK_LOST, Repetition, Unapplied
+from dfs.client.replay.rescue import Circumstances, Rescue
+from dfs.errors import Code, Failure, ignoring
+from dfs.messages import operations as ops
+from dfs.messages.common import Done
+from dfs.messages.locks import FileLocks
+from dfs.messages.metadata import Answer
+from dfs.messages.remains import DropRemains, Inherit, Inherited
+from dfs.rpc.codec import decode
+from dfs.runtime.lock import Lock
+from dfs.upgrade.levels import REMAINS
+
+log = logging.getLogger(__name__)
+
+NO_REMAINS = "the masters have kept nothing of the mount's session"
+_AGAIN_S = 0.5  # until a round is repeated that has failed
+_FOLDERS_LOOK_S = 30.0  # between two looks whether rescue folders still exist
+_DEPTH_MAX = 64  # of the directories that are remembered above a file
+
+
+@dataclass(slots=True)
+class _Case:
+    """One recovery."""
+
+    session: ClientSession  # in which programs have worked
+    locks: tuple[FileLocks, ...]
+    lock_users: dict[int, list[int]]  # uids, by the locked file
+    circumstances: Circumstances
+    cleaning: int  # as in `Registered`
+    repetition: Repetition
+    has_remains: bool
+    leftovers: list[Leftover]  # of that session, and of the replays that were interrupted
+    settled: int = 0  # how many of them `repetition` has got
+    broken: dict[int, str] = field(default_factory=dict)  # files whose descriptors fail, and why
+    began_at: float = 0.0
+
+
+class Recovery:
+    """Keeps the journals of one mount's client, and replays them."""
+
+    def __init__(self, client: Client) -> None:
+        self._client, self._shared = client, client.shared
+        self.rescuer = client  # a router, if the mount has one
+        self._case: _Case | None = None
+        self._rescuing = Lock()
+        self._unsaved = 0  # entries that wait for their rescue
+        self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
+        self._host = client.shared.description.partition(" ")[0]
+        client.shared.sessions.keep_journals(client.new_journal, self._begin)
+        client.shared.recovery = self
+
+    # -- what the client asks
+
+    def unsaved(self) -> int:
+        """How many changes and writes wait for a replay or a rescue."""
+        leftovers = self._case.leftovers[:1] if self._case else ()
+        return self._unsaved + sum(len(one.changes) + len(one.writes) for one in leftovers)
+
+    async def until_rescued(self) -> None:
+        async with self._rescuing:
+            pass
+
+    def folders(self) -> tuple[str, ...]:
+        """The paths of the rescue folders that their writers have not removed yet."""
+        return tuple(self._folders.values())
+
+    # -- the end of a session
+
+    def _begin(self, session: ClientSession, *, is_refused: bool) -> None:
+        """Take the journal of a session in the step in which it ends."""
+        shared, left = self._shared, session.close_journal(self._client.pending_times())
+        origins, locks = self._origins(left), shared.locking.claims()
+        self._case = _Case(
+            session=session,
+            locks=locks,
+            lock_users={file.inode: self._client.users_of(file.inode) for file in locks},
+            circumstances=Circumstances(origins, self._parents(left, origins.values())),
+            cleaning=shared.sessions.cleaning,
+            repetition=Repetition(left.removed),
+            has_remains=shared.sessions.level >= REMAINS and not is_refused,
+            leftovers=[left],
+            began_at=shared.env.clock.monotonic(),
+        )
+        shared.leader.hold_requests()
+        shared.nursery.start_soon(self._run, self._case)
+
+    def _origins(self, left: Leftover) -> dict[int, Origin]:
+        """Those of the files that the journal has changed, but not made."""
+        held, origins = self._shared.leases.held, dict(left.origins)
+        for change in left.changes.values():
+            for row in filter(None, change.found):
+                directory = held.directory_of(row.number) or row.parent
+                origins.setdefault(row.number, Origin(directory, row.storage_class))
+        return origins
+
+    def _parents(self, left: Leftover, origins: Iterable[Origin]) -> dict[int, int]:
+        held, parents = self._shared.leases.held, dict[int, int]()
+        named = (ops.named(change.numbered.operation) for change in left.changes.values())
+        directories = [inode for about in named for inode, names in about.items() if names]
+        for directory in (*directories, *(origin.directory for origin in origins)):
+            for _ in range(_DEPTH_MAX):
+                if directory in parents or (row := held.record(directory)) is None:
+                    break
+                parents[row.number] = directory = row.parent
+        return parents
+
+    # -- the replay
+
+    async def _run(self, case: _Case) -> None:
+        shared, heir = self._shared, None
+        while heir is None:
+            try:
+                heir = await self._round(case)
+            except Failure as failure:
+                if not (failure.retryable or failure.code is Code.NO_SESSION):
+                    self._go_on_without_remains(case, failure.message)
+                    break
+                log.info("%s: the replay begins again: %s", shared.env.name, failure.message)
+                await shared.env.clock.sleep(_AGAIN_S)
+        self._finish(case, heir)
+        if heir is not None and case.has_remains:
+            with ignoring(*Code):  # others push them out in the end
+                sessions = tuple(left.predecessor.session for left in case.leftovers)
+                await shared.leader.call(DropRemains(sessions), Done)
+
+    async def _round(self, case: _Case) -> Client | None:
+        """Replay in a new session. Returns its client, or None if it has ended. Raises Failure."""
+        heir, failure = None, None
+        async with trio.open_nursery() as nursery:
+            helper = self._helper(case, nursery)
+            try:
+                await self._replay(case, helper)
+                heir = helper
+            except Failure as error:
+                failure = error
+                helper.shared.sessions.lose(helper.shared.sessions.current)
+            nursery.cancel_scope.cancel()
+        helper.shared.pool.close()
+        if failure is not None:
+            raise failure
+        return heir
+
+    def _helper(self, case: _Case, nursery: trio.Nursery) -> Client:
+        shared = self._shared
+        config = dataclasses.replace(shared.config, cache_dir="")
+        helper = Client(shared.env, config, shared.endpoint, nursery, shared.description)
+        helper.stand_in_for(self._client)
+
+        def journal() -> Journal:
+            return helper.new_journal(case.repetition.versions)
+
+        def end(session: ClientSession, *, is_refused: bool) -> None:
+            assert session.journal is not None
+            case.repetition.interrupt(session.journal)
+            case.leftovers.append(session.close_journal([]))
+            case.has_remains &= not is_refused
+            helper.shared.leader.hold_requests()
+            nursery.cancel_scope.cancel()
+
+        helper.shared.sessions.keep_journals(journal, end)
+        return helper
+
+    async def _replay(self, case: _Case, helper: Client) -> None:
+        shared = helper.shared
+        await shared.leader.ready(math.inf)
+        shared.nursery.start_soon(shared.sessions.keep)
+        if case.has_remains:
+            await self._inherit(case, helper)
+        if not case.has_remains:
+            self._go_on_without_remains(case, NO_REMAINS)
+        case.circumstances.was_erased = shared.sessions.cleaning != case.cleaning
+        await case.repetition.run(helper)
+        inodes = [inode for inode in self._client.open_inodes() if inode not in case.broken]
+        await for_each(
+            inodes, partial(self._reopen, case, helper), at_once=shared.limits.max_in_flight
+        )
+        for inode, failure in (await helper.sync_written()).items():
+            case.repetition.errors.setdefault(inode, failure)
+        await shared.quotas.give_back_all()
+        await helper.flush_all()
+
+    async def _inherit(self, case: _Case, helper: Client) -> None:
+        shared, predecessors = helper.shared, tuple(one.predecessor for one in case.leftovers)
+        session = shared.sessions.current
+        ask = partial(shared.leader.ask, retry_for_s=math.inf)
+        try:
+            got = await ask(lambda: Inherit(session.number, predecessors, case.locks), Inherited)
+        except Failure as failure:
+            if failure.errno != errno.ENOENT:
+                raise
+            case.has_remains = False
+            return
+        answers: list[dict[int, Answer]] = [
+            {sequence: decode(answer) for sequence, answer in one.items()} for one in got.answers
+        ]
+        if any(left.is_refused(one) for left, one in zip(case.leftovers, answers, strict=True)):
+            case.has_remains = False
+            return
+        case.session.inherited = answers[0]
+        self._settle(case, answers)
+        for quota, files, size_bytes in got.reservations:
+            reservation = session.reservations[quota]
+            reservation.files, reservation.bytes = files, size_bytes
+        self._lose_locks(case, frozenset(got.lost_locks))
+        shared.locking.adopt(case.locks)
+
+    def _settle(self, case: _Case, answers: list[dict[int, Answer]]) -> None:
+        for at in range(case.settled, len(case.leftovers)):
+            settled = case.leftovers[at].settle(answers[at] if answers else {})
+            case.repetition.put_first(settled, has_times=at == 0)
+        case.settled = len(case.leftovers)
+
+    def _lose_locks(self, case: _Case, lost: frozenset[int]) -> None:
+        """See J12. The kernel's write-backs have no caller, so the files count, too."""
+        client, repetition = self._client, case.repetition
+        for file in (file for file in case.locks if file.inode in lost):
+            case.broken[file.inode] = LOCK_LOST
+            if any(lock.exclusive for lock in file.held):
+                repetition.barred.update(case.lock_users[file.inode])
+                repetition.set_aside[file.inode] = None
+        for inode in client.open_inodes():
+            if repetition.barred.intersection(client.writers_of(inode)):
+                case.broken[inode], repetition.set_aside[inode] = LOCK_LOST, None
+        case.locks = tuple(file for file in case.locks if file.inode not in lost)
+
+    def _go_on_without_remains(self, case: _Case, reason: str) -> None:
+        self._settle(case, [])
+        case.repetition.give_up(reason)
+        case.broken = dict.fromkeys(self._client.open_inodes(), reason) | case.broken
+        case.circumstances.knows_inodes, case.locks = False, ()
+
+    async def _reopen(self, case: _Case, helper: Client, inode: int) -> None:
+        """Have the new session keep an open file, which may have no name."""
+        try:
+            await helper.shared.patiently(partial(helper.shared.sessions.open_inode, inode))
+        except Failure as failure:
+            if failure.code is not Code.ERRNO:
+                raise
+            case.broken[inode] = "it was removed and freed"
+
+    # -- the hand-over
+
+    def _finish(self, case: _Case, heir: Client | None) -> None:
+        """Let the mount's own client go on. Nothing waits in here."""
+        client, shared, repetition = self._client, self._shared, case.repetition
+        unapplied = repetition.unapplied
+        reasons = {_subject(one): one.reason for one in reversed(unapplied)}
+        for inode in repetition.set_aside:
+            case.broken.setdefault(inode, reasons.get(inode, "a write has failed"))
+        for inode, reason in case.broken.items():
+            text = f"inode {inode} must be opened again, since this mount was cut off and {reason}"
+            client.break_file(inode, Failure(Code.NO_SESSION, text, errno=errno.EIO))
+        shared.locking.keep_only(frozenset(file.inode for file in case.locks))
+        for inode, failure in repetition.errors.items():
+            client.note_error(inode, failure)
+        if heir is not None:
+            shared.sessions.continue_session_of(heir.shared.sessions)
+        shared.pool.close()  # chunkservers take a session's writes only on its newest connection
+        self._case = None
+        shared.leader.resume_requests()
+        shared.sessions.keep_now()
+        took_s = shared.env.clock.monotonic() - case.began_at
+        log.info("%s: the mount goes on after a replay of %.1f s", shared.env.name, took_s)
+        if unapplied:
+            self._report(unapplied)
+            self._unsaved += len(unapplied)
+            shared.nursery.start_soon(self._rescue, unapplied, case.circumstances)
+
+    def _report(self, unapplied: list[Unapplied]) -> None:
+        """The next sync of each file and directory fails, and that of the whole mount."""
+        text = f"{len(unapplied)} changes were not applied after this mount was cut off"
+        text += ": look for a folder named dfs-unsaved-*, or see the mount's log"
+        failure = Failure(Code.NO_SESSION, text, errno=errno.EIO)
+        inodes: dict[int, None] = {}
+        for entry, _ in unapplied:
+            about = ops.named(entry.numbered.operation) if isinstance(entry, Change) else ()
+            inodes.update(dict.fromkeys(about or (_subject(Unapplied(entry, "")),)))
+        for inode in inodes:
+            self._client.note_error(inode, failure)
+        self._shared.meter.unapplied_changes += len(unapplied)
+        self._shared.note_lost()
+
+    async def _rescue(self, unapplied: list[Unapplied], circumstances: Circumstances) -> None:
+        shared = self._shared
+        async with self._rescuing:
+            rescue = Rescue(self.rescuer, self._host, circumstances)
+            await rescue.run(unapplied)
+            self._unsaved -= len(unapplied)
+        text = "%s: %d changes could not be applied, first because %s; %d are lost; saved in: %s"
+        where, reason = ", ".join(rescue.folders.values()) or "no folder", unapplied[0].reason
+        log.error(text, shared.env.name, len(unapplied), reason, rescue.lost, where)
+        for inode, path in rescue.folders.items():
+            self._folders[inode] = path
+            shared.nursery.start_soon(self._watch, inode)
+
+    async def _watch(self, folder: int) -> None:
+        """`dfs status` names a rescue folder until it is removed."""
+        with ignoring(*Code):
+            while (await self.rescuer.attributes(folder)).nlink:
+                await self._shared.env.clock.sleep(_FOLDERS_LOOK_S)
+        del self._folders[folder]
+
+
+def _subject(one: Unapplied) -> int:
+    """The inode that an entry writes, makes or changes; 0 for none."""
+    entry = one.entry
+    if not isinstance(entry, Change):
+        return entry.inode
+    return entry.numbered.number or next((row.number for row in entry.found if row), 0)

@@ -1,0 +1,401 @@
+"""Saves the entries that a replay has left out, in folders of their writers: rule J14.
+
+A *rescue folder* is `dfs-unsaved-HOST-TIME`, with mode 0700, in the nearest directory at or above
+the entry's in which its writer may make one. Its file `REPORT` lists what was not applied, and
+why. Nothing outside of these folders is changed, but that a writer's own file moves into one if it
+could not replace another.
+
+These are ordinary calls of the mount, so a further pause does not disturb them.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import re
+import stat
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from itertools import count, pairwise
+from typing import Any
+
+from msgspec.structs import replace
+
+from dfs.client.client import Client
+from dfs.client.file.open_file import OpenFile
+from dfs.client.replay.journal import Change, Entry, Origin, Write
+from dfs.client.replay.repetition import Unapplied, caller_of
+from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.layout import NAME_MAX_BYTES
+from dfs.messages import operations as ops
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.metadata import Answer
+from dfs.messages.rows import Wanted
+from dfs.namespace import permissions, queries
+
+log = logging.getLogger(__name__)
+
+REPORT = b"NOT-APPLIED.txt"
+PREFIX = "dfs-unsaved-"
+SPACE_AGAIN_S = 10.0  # between two attempts while space or quota is lacking
+_DEPTH_MAX = 4096
+_PAGE = 1024  # names
+_PIECE_BYTES = 1 << 20
+_HEAD = """\
+The mount on {host} was cut off from the cluster. When it returned, it could not apply these
+changes of yours without undoing somebody else's. What they had written is in this folder.
+
+"""
+
+
+@dataclass(slots=True)
+class Circumstances:
+    """What the mount knew when its session ended."""
+
+    origins: Mapping[int, Origin]  # of files
+    parents: Mapping[int, int]  # of directories
+    knows_inodes: bool = True  # their numbers still mean the same files
+    was_erased: bool = False  # an erasure has run since
+
+
+@dataclass(slots=True)
+class _Folder:
+    inode: int
+    caller: Credentials
+    path: str
+    lines: dict[str, None] = field(default_factory=dict)
+
+
+class Rescue:
+    """The rescue of one replay's entries. `paths` are the folders that it has made."""
+
+    def __init__(self, client: Client, host: str, known: Circumstances) -> None:
+        self._client, self._known, self._host = client, known, host
+        now = datetime.fromtimestamp(client.now_ns() // 10**9, UTC)
+        self._name = f"{PREFIX}{re.sub(r'[^\w.-]', '_', host)[:64]}-{now:%Y%m%dT%H%M%SZ}".encode()
+        self._folders: dict[tuple[int, int], _Folder] = {}  # by uid and the entries' directory
+        self._copies: dict[int, int] = {}  # by the inode that programs have used
+        # Where the names are that programs have made.
+        self._places: dict[tuple[int, bytes], tuple[int, bytes]] = {}
+        self._file: OpenFile | None = None
+        self.lost = 0  # entries that could not be saved
+
+    @property
+    def folders(self) -> dict[int, str]:
+        """The paths of the rescue folders, by their inodes."""
+        return {folder.inode: folder.path for folder in self._folders.values()}
+
+    async def run(self, unapplied: list[Unapplied]) -> None:
+        for one in unapplied:
+            await self._patiently(partial(self._save, *one))
+        for folder in {folder.inode: folder for folder in self._folders.values()}.values():
+            await self._patiently(partial(self._write_report, folder))
+        await self._patiently(self._close)
+
+    async def _patiently(self, work: Callable[[], Awaitable[None]]) -> None:
+        for attempt in count():
+            try:
+                await work()
+                break
+            except Failure as failure:
+                if failure.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    self.lost += 1
+                    level = logging.ERROR if self.lost == 1 else logging.DEBUG
+                    log.log(level, "%s: a change is lost: %s", self._host, failure.message)
+                    break
+                if not attempt:
+                    text = "%s: changes that have to be saved aside wait for space: %s"
+                    log.warning(text, self._host, failure.message)
+            await self._client.env.clock.sleep(SPACE_AGAIN_S)
+
+    async def _save(self, entry: Entry, reason: str) -> None:
+        if self._known.was_erased and await self._is_gone(entry):
+            log.warning("%s: a change is dropped, since its file may have been erased", self._host)
+        elif isinstance(entry, Write):
+            await self._write(entry, reason)
+        else:
+            await self._change(entry, reason)
+
+    async def _is_gone(self, entry: Entry) -> bool:
+        about = [entry.inode] if isinstance(entry, Write) else ops.named(entry.numbered.operation)
+        for inode in about:
+            row = None if inode in self._copies else await self._attributes(inode)
+            if inode not in self._copies and not (row and row.nlink):
+                return True
+        return False
+
+    async def _attributes(self, inode: int) -> Attributes | None:
+        with ignoring(Code.ERRNO):
+            return await self._client.attributes(inode) if inode else None
+        return None
+
+    # -- data
+
+    async def _write(self, write: Write, reason: str) -> None:
+        file, caller = (
+            await self._open(await self._copy_of(write.inode, write, reason)),
+            write.caller,
+        )
+        if write.clearing is None:
+            await file.write(write.offset, write.data, caller)
+        else:
+            length_bytes = write.stop - write.offset
+            await file.clear(write.offset, length_bytes, write.clearing, caller, grows=write.grows)
+
+    async def _open(self, inode: int) -> OpenFile:
+        if self._file is None or self._file.inode != inode:
+            await self._close()
+            self._file = await self._client.open_file(inode, ROOT, write=True)
+        return self._file
+
+    async def _close(self) -> None:
+        file, self._file = self._file, None
+        if file is not None:
+            try:
+                await file.sync()
+            finally:
+                await file.close()
+
+    async def _copy_of(
+        self, inode: int, entry: Entry, reason: str, *, is_empty: bool = False
+    ) -> int:
+        """Return the file that takes the writes of that inode."""
+        if inode in self._copies:
+            return self._copies[inode]
+        origin, caller = self._known.origins.get(inode, Origin()), caller_of(entry)
+        folder = await self._folder(origin.directory, caller)
+        old_name = await self._name_of(inode, origin.directory)
+        create = ops.Create(folder.inode, old_name, 0o600, True, folder.caller)
+        copy, name = await self._make(create)
+        assert isinstance(copy, Attributes)
+        self._copies[inode] = copy.inode
+        self._places[origin.directory, old_name] = folder.inode, name
+        await self._set_class(copy, origin.storage_class)
+        has_rest = is_empty or await self._copy_contents(inode, copy.inode, caller)
+        what = (
+            "the file with your writes" if has_rest else "only your last writes, at their offsets"
+        )
+        path = await self._path(origin.directory, old_name)
+        folder.lines[f"{path}: not written, since {reason}. {quoted(name)} has {what}."] = None
+        return copy.inode
+
+    async def _set_class(self, inode: Attributes, storage_class: int) -> None:
+        """A class may have a key."""
+        if storage_class and storage_class != inode.storage_class and self._known.knows_inodes:
+            with ignoring(Code.ERRNO, Code.CONFIG):
+                await self._client.perform(ops.SetClass(inode.inode, storage_class, ROOT))
+
+    async def _copy_contents(self, inode: int, copy: int, caller: Credentials) -> bool:
+        """Returns False if the file is gone, the caller may not read it, or space is lacking."""
+        if not self._known.knows_inodes:
+            return False
+        target = await self._open(copy)
+        with ignoring(Code.ERRNO, Code.DISK, Code.CORRUPT, Code.NO_REPLICA):
+            rows = self._client.known_client(inode).shared.rows
+            row = await rows.ask(partial(queries.inode_record, number=inode), Wanted(inode))
+            if permissions.may(row, caller, permissions.READ):
+                source = await self._client.open_file(inode, caller, write=False)
+                try:
+                    await _copy(source, target)
+                finally:
+                    await source.close()
+                await self._client.set_attributes(_resized(copy, source.size_bytes))
+                return True
+        await self._client.set_attributes(_resized(copy, 0))
+        return False
+
+    # -- names and attributes
+
+    async def _change(self, change: Change, reason: str) -> None:
+        operation = change.numbered.operation
+        subject = change.found[0].number if change.found and change.found[0] else 0
+        match operation:
+            case ops.SetAttributes(size_bytes=int(size)):
+                copy = await self._copy_of(subject, change, reason, is_empty=not size)
+                await self._client.set_attributes(replace(operation, inode=copy, keep_tail=False))
+            case ops.Create() | ops.MakeDirectory() | ops.MakeSymlink() | ops.MakeNode():
+                made = await self._add(operation, operation.parent, operation.name, reason)
+                assert isinstance(made, Attributes)
+                self._copies[change.numbered.number] = made.inode
+            case ops.MakeLink() if subject in self._copies:
+                link = replace(operation, inode=self._copies[subject])
+                await self._add(link, operation.parent, operation.name, reason)
+            case ops.Rename():
+                await self._rename(change, operation, reason)
+            case ops.SetAttributes() | ops.SetXattr() | ops.RemoveXattr() if (
+                subject in self._copies
+            ):
+                with ignoring(Code.ERRNO):
+                    await self._client.perform(replace(operation, inode=self._copies[subject]))
+                await self._note_unless_new(change, reason)
+            case ops.Unlink() | ops.RemoveDirectory() if self._is_new(subject):
+                parent, name = self._places.pop((operation.parent, operation.name), (0, b""))
+                with ignoring(Code.ERRNO):
+                    await self._client.perform(replace(operation, parent=parent, name=name))
+            case _:
+                await self._note_unless_new(change, reason)
+
+    def _is_new(self, inode: int) -> bool:
+        """Whether the inode exists only in a rescue folder."""
+        return inode in self._copies and inode not in self._known.origins
+
+    async def _note_unless_new(self, change: Change, reason: str) -> None:
+        operation: Any = change.numbered.operation
+        if hasattr(operation, "parent"):
+            directory, name = operation.parent, operation.name
+        elif self._is_new(operation.inode):
+            return
+        else:
+            directory = self._known.origins.get(operation.inode, Origin()).directory
+            name = await self._name_of(operation.inode, directory)
+        folder, path = (
+            await self._folder(directory, operation.caller),
+            await self._path(directory, name),
+        )
+        folder.lines[f"{path}: {_UNDONE.get(type(operation), 'not changed')}, since {reason}."] = (
+            None
+        )
+
+    async def _add(self, operation: Any, directory: int, name: bytes, reason: str) -> Answer:
+        """Make a name in the copy of its directory, or else in a rescue folder."""
+        folder = (
+            None if directory in self._copies else await self._folder(directory, operation.caller)
+        )
+        parent = self._copies[directory] if folder is None else folder.inode
+        if isinstance(operation, ops.Rename):
+            placed = replace(operation, new_parent=parent, flags=ops.RenameFlags.NOREPLACE)
+            made, new_name = await self._make(placed, "new_name")
+        else:
+            made, new_name = await self._make(replace(operation, parent=parent))
+        self._places[directory, name] = parent, new_name
+        if folder is not None:
+            path = await self._path(directory, name)
+            folder.lines[f"{path}: not made, since {reason}. Yours is {quoted(new_name)}."] = None
+        return made
+
+    async def _make(self, operation: Any, field: str = "name") -> tuple[Answer, bytes]:
+        """Carry out an operation that makes a name, with another name if that one is taken."""
+        wanted: bytes = getattr(operation, field)
+        if isinstance(operation, ops.Create):
+            operation = replace(operation, exclusive=True)
+        for number in count(1 if wanted != REPORT else 2):
+            name = wanted if number == 1 else b"%s.%d" % (wanted[: NAME_MAX_BYTES - 8], number)
+            with ignoring(errno.EEXIST):
+                return await self._client.perform(replace(operation, **{field: name})), name
+        raise AssertionError("count has no end")
+
+    async def _rename(self, change: Change, rename: ops.Rename, reason: str) -> None:
+        """What is saved follows its new name. So does a new version that replaces a file."""
+        source, replaced = change.found
+        place = self._places.pop((rename.parent, rename.name), None)
+        if place is None and source and replaced and self._known.knows_inodes:
+            is_own = stat.S_ISREG(source.mode) and source.uid == rename.caller.uid
+            is_swap = rename.flags & ops.RenameFlags.EXCHANGE
+            with ignoring(Code.ERRNO):
+                found = await self._client.lookup(rename.parent, rename.name)
+                if is_own and not is_swap and found.inode == source.number:
+                    place = rename.parent, rename.name
+        if place is not None:
+            with ignoring(Code.ERRNO):
+                moved = replace(rename, parent=place[0], name=place[1], expects=None)
+                await self._add(moved, rename.new_parent, rename.new_name, reason)
+                return
+        await self._note_unless_new(change, reason)
+
+    # -- folders
+
+    async def _folder(self, directory: int, caller: Credentials) -> _Folder:
+        at = caller.uid, directory
+        if at not in self._folders:
+            self._folders[at] = await self._new_folder(directory, caller)
+        return self._folders[at]
+
+    async def _new_folder(self, directory: int, caller: Credentials) -> _Folder:
+        """If the writer may make no directory anywhere, root makes it at the top."""
+        own = await self._attributes(directory)
+        for parent, maker in (*((up, caller) for up in await self._upwards(directory)), (0, ROOT)):
+            parent = parent or self._client.root_inode
+            if (caller.uid, parent) in self._folders:
+                return self._folders[caller.uid, parent]
+            try:
+                made, name = await self._make(ops.MakeDirectory(parent, self._name, 0o700, maker))
+            except Failure as failure:
+                if (
+                    maker is ROOT and parent == self._client.root_inode
+                ) or failure.code is not Code.ERRNO:
+                    raise
+                continue
+            assert isinstance(made, Attributes)
+            owner = ops.SetAttributes(made.inode, maker, mode=0o700, uid=caller.uid, gid=caller.gid)
+            with ignoring(Code.ERRNO):  # a credential may map the caller to another user
+                await self._client.set_attributes(owner)
+            await self._set_class(made, own.storage_class if own else 0)
+            folder = _Folder(made.inode, caller, await self._path(parent, name))
+            self._folders[caller.uid, parent] = folder
+            return folder
+        raise AssertionError("the last attempt raises")
+
+    async def _upwards(self, directory: int) -> list[int]:
+        """Return the directory and those above it, also if it is gone. The root is the last."""
+        found, root = dict[int, None](), self._client.root_inode
+        while directory and directory not in found and len(found) < _DEPTH_MAX:
+            found[directory] = None
+            above = self._known.parents.get(directory, 0)
+            with ignoring(Code.ERRNO):
+                above = (await self._client.lookup(directory, b"..")).inode
+            directory = 0 if directory == root else above
+        return list(found | {root: None})
+
+    async def _name_of(self, inode: int, directory: int) -> bytes:
+        cookie, is_complete = 0, not (directory and self._known.knows_inodes)
+        with ignoring(Code.ERRNO):
+            while not is_complete:
+                page = await self._client.read_directory(directory, cookie, _PAGE)
+                for entry in page.entries:
+                    if entry.attributes.inode == inode and entry.name not in (b".", b".."):
+                        return entry.name
+                    cookie = entry.cookie
+                is_complete = page.complete or not page.entries
+        return b"inode-%d" % inode
+
+    async def _path(self, directory: int, name: bytes) -> str:
+        upwards = await self._upwards(directory)
+        names = [await self._name_of(*pair) for pair in pairwise(upwards)]
+        return quoted(b"/".join((b"", *reversed(names), name)))
+
+    async def _write_report(self, folder: _Folder) -> None:
+        text = _HEAD.format(host=self._host) + "".join(f"{line}\n" for line in folder.lines)
+        report = await self._client.perform(
+            ops.Create(folder.inode, REPORT, 0o600, False, folder.caller)
+        )
+        assert isinstance(report, Attributes)
+        file, data = await self._open(report.inode), text.encode(errors="backslashreplace")
+        for at in range(0, len(data), _PIECE_BYTES):
+            await file.write(at, data[at : at + _PIECE_BYTES], folder.caller)
+
+
+_UNDONE: dict[type, str] = {
+    ops.Unlink: "not removed",
+    ops.RemoveDirectory: "not removed",
+    ops.Rename: "not renamed",
+    ops.MakeLink: "not linked",
+}
+
+
+def _resized(inode: int, size_bytes: int) -> ops.SetAttributes:
+    return ops.SetAttributes(inode, ROOT, size_bytes=size_bytes, through_handle=True)
+
+
+async def _copy(source: OpenFile, target: OpenFile) -> None:
+    """Share the chunks where that is possible. Holes stay holes."""
+    offset = 0
+    while done := await target.clone(source, offset, offset, source.size_bytes - offset):
+        offset += done
+    with ignoring(errno.ENXIO):
+        while (offset := await source.seek(offset, os.SEEK_DATA)) < source.size_bytes:
+            data = await source.read(offset, _PIECE_BYTES)
+            await target.write(offset, data)
+            offset += len(data) or _PIECE_BYTES
