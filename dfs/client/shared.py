@@ -69,6 +69,8 @@ class Replays(Protocol):
     """What the client asks of `dfs.client.replay.recovery`."""
 
     rescuer: Any  # the client that makes rescue folders
+    # Gets the client of a replay. Returns why nothing may be applied, or "".
+    objection: Callable[[Any], Awaitable[str]] | None
 
     def unsaved(self) -> int: ...
     async def until_rescued(self) -> None: ...

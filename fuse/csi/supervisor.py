@@ -22,7 +22,7 @@ from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
 from fuse.resuming import journal, writers
 from fuse.resuming.state import Facts, try_lock, waiting_writes
-from fuse.resuming.takeover import replay
+from fuse.resuming.takeover import replay, save_aside
 
 log = logging.getLogger(__name__)
 
@@ -100,6 +100,7 @@ class Supervisor:
                 shard = await volumes.client.client_of(wanted.inode)
                 if other := await writers.successor(shard, wanted):
                     log.error(writers.REPLACED, wanted.path, other)
+                    await save_aside(shard, directory, writers.TAKEN)
                     return
                 await replay(shard, directory, Facts(directory))
         elif inodes := list(journal.segments(directory)):

@@ -80,7 +80,7 @@ class Journal:
         self.open: dict[int, list[OpenFile]] = {}  # by inode
         self._session = client.shared.sessions.current
         self._leases.around_release = self.settle
-        self.on_session_lost: Callable[[], None] = lambda: None
+        self.on_next_session: Callable[[], None] = lambda: None
 
     async def run(self) -> NoReturn:
         while True:
@@ -90,12 +90,14 @@ class Journal:
                 self.note_validity()
 
     def _follow_session(self) -> None:
-        """What a lost session had written is lost, and its handles have said so."""
+        """The client replays the writes of a session that has ended. Until then they stay here."""
+        if self._client.shared.leader.holds_requests:
+            return
         if self._session is not (current := self._client.shared.sessions.current):
             self._session = current
             for inode in list(self._files):
                 self._drop(inode, self._seal(inode))
-            self.on_session_lost()
+            self.on_next_session()
         self._facts.put(SESSION, current.number)
 
     def note_validity(self) -> None:

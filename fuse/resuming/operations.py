@@ -29,7 +29,7 @@ from typing import Any, NamedTuple, NoReturn
 from pyfuse3 import RENAME_EXCHANGE, FileHandleT, FileInfo, FileNameT, InodeT, XAttrNameT
 
 from dfs.client import Client, OpenFile
-from dfs.errors import Code, ignoring
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.common import ROOT, Attributes, Done
 from dfs.messages.locks import Lock
 from dfs.messages.metadata import Answer
@@ -114,7 +114,7 @@ class ResumableOperations(Operations):
         self._valid_ns = facts.get(int, *VALID) or 0
         self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
         self._answered = list[Key]()
-        journal.on_session_lost = self._forget_handles
+        journal.on_next_session = self._forget_failed_handles
         self.pages.files.on_kept = lambda inode, is_kept: facts.put(
             ("kept", inode), is_kept or None
         )
@@ -134,16 +134,22 @@ class ResumableOperations(Operations):
         if flags & os.O_TMPFILE == os.O_TMPFILE and not file.attributes.nlink:
             self._nameless.add(file.inode)
 
-    def _forget_handles(self) -> None:
-        for kind in ("handle", "locks"):
-            for key in self._facts.keys(kind):
-                self._facts.put((kind, *key), None)
+    def _forget_failed_handles(self) -> None:
+        for (number,) in self._facts.keys("handle"):
+            try:
+                if handle := self._handles.find(number):
+                    handle.file.must_be_usable()
+            except Failure:
+                self._facts.put(("handle", number), None)
+        for (inode,) in self._facts.keys("locks"):
+            if not self._client.locking.held(inode):
+                self._facts.put(("locks", inode), None)
 
     # -- files
 
     def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> FileInfo:
         assert isinstance(file, OpenFile)
-        self._journal.note_validity()  # which forgets the handles of a lost session
+        self._journal.note_validity()  # which forgets the handles that have failed
         info = super()._opened(JournaledFile(file, self._journal), flags, creator)
         self._facts.put(("handle", info.fh), (file.inode, flags))
         return info

@@ -39,7 +39,7 @@ from fuse.resuming import writers
 from fuse.resuming.journal import Journal
 from fuse.resuming.operations import ResumableOperations
 from fuse.resuming.state import INIT, SYNCED, Facts, Wanted, try_lock, write_whole
-from fuse.resuming.takeover import take_over
+from fuse.resuming.takeover import save_aside, take_over
 
 log = logging.getLogger(__name__)
 
@@ -102,6 +102,8 @@ class Resumed(Mounting):
     async def _end_when_replaced(self, task_status: trio.TaskStatus[None]) -> NoReturn:
         """Another node may have taken the volume while this one was silent."""
         wanted = Wanted.read(self._directory)
+        assert self._client.shared.recovery is not None
+        self._client.shared.recovery.objection = partial(writers.objection, wanted)
         await self._check_writer(wanted)
         task_status.started()
         while True:
@@ -112,12 +114,14 @@ class Resumed(Mounting):
     async def _check_writer(self, wanted: Wanted) -> None:
         if other := await writers.successor(self._client, wanted):
             log.error(writers.REPLACED, wanted.path, other)
-            for path in self._directory.glob("*.writes"):
-                path.unlink()
             mounted = mountpoints.mounted_at(wanted.mountpoint)
             if mounted is not None and not mountpoints.has_ended(self._descriptor):
                 with suppress(Failure):  # then the next process tries it, and serves nothing
                     mountpoints.abort(mounted)
+            with trio.CancelScope(shield=True), self._env.clock.move_on_after(FLUSH_S):
+                await self._client.flush_all()  # which saves this process's writes aside
+                await self._journal.settle_all()
+                await save_aside(self._client, self._directory, writers.TAKEN)  # and earlier ones'
             _exit(1)
 
     def _mount(self) -> int:
@@ -268,7 +272,13 @@ async def _run(
         about = writers.labelled(about, wanted.writer, wanted.inode)
     sizes = bool(config.mount.follow_sizes)
     async with open_router(
-        RealEnv("mount"), config, about, hard=True, kernel_caches=True, follows_sizes=sizes
+        RealEnv("mount"),
+        config,
+        about,
+        hard=True,
+        kernel_caches=True,
+        replays=True,
+        follows_sizes=sizes,
     ) as router:
         client = await router.client_of(wanted.inode)  # one session is taken over, so one shard
         await Resumed(client, config, directory, device).run(stop)

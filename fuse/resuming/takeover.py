@@ -1,8 +1,9 @@
 """Gives a new process the open files, locks and unwritten data of the last one.
 
-The order matters. The last session keeps its locks and its nameless files only until somebody needs
-a file that it owns. So these come first, and the data after them. What cannot be restored is never
-passed over in silence: its handles fail with EIO until they are closed.
+The order matters. Locks and nameless files come first, since writing ends the last session. If it
+has ended already, its remains have them (`docs/internals/replay.md`). Writes that cannot be
+repeated are saved aside. What cannot be restored is never passed over in silence: its handles fail
+with EIO until they are closed.
 """
 
 from __future__ import annotations
@@ -15,15 +16,21 @@ from functools import partial
 from pathlib import Path
 
 from dfs.client import Client, OpenFile
+from dfs.client.replay.journal import Origin, Write
+from dfs.client.replay.repetition import CHANGED, Unapplied
+from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.errors import Code, ignoring
-from dfs.messages.common import ROOT, Credentials
+from dfs.messages.common import ROOT, Credentials, Done
 from dfs.messages.locks import FileLocks
-from dfs.upgrade.levels import OFFICE
+from dfs.messages.remains import DropRemains, Inherit, Inherited, Predecessor
+from dfs.upgrade.levels import REMAINS
 from fuse.resuming import journal
 from fuse.resuming.operations import HeldLocks, ResumableOperations
-from fuse.resuming.state import Facts
+from fuse.resuming.state import Facts, Wanted
 
 log = logging.getLogger(__name__)
+
+ANY_SEQUENCE = 2**56  # the last process's numbers are not recorded
 
 
 async def take_over(
@@ -65,21 +72,55 @@ async def _inherit_locks(client: Client, facts: Facts, operations: ResumableOper
     """Returns the files whose locks are lost."""
     found = {at: one for (at,) in facts.keys("locks") if (one := facts.get(HeldLocks, "locks", at))}
     before, lost = facts.get(int, *journal.SESSION), set(found)
-    if before and client.shared.sessions.level >= OFFICE:
-        with ignoring(errno.ENOLCK):
-            locks = tuple(FileLocks(inode, False, held) for inode, (held, _) in found.items())
-            await client.locking.inherit(before, locks)
-            lost = set()
+    if before:
+        locks = tuple(FileLocks(inode, False, held) for inode, (held, _) in found.items())
+        lost = await _inherited(client, before, locks)
     for inode, (held, numbers) in found.items():
         for lock, number in zip(held, numbers, strict=True):
-            if lost:
+            if inode in lost:
                 facts.put(("handle", number), None)
             else:
                 operations.locks.note(inode, number, lock)
-        if lost:
+        if inode in lost:
             facts.put(("locks", inode), None)
     facts.put(journal.SESSION, client.session)
     return lost
+
+
+async def _inherited(client: Client, before: int, locks: tuple[FileLocks, ...]) -> set[int]:
+    """Get the locks from the last session or its remains. Returns the files that lack them."""
+    with ignoring(errno.ENOLCK):
+        await client.locking.inherit(before, locks)
+        return set()
+    lost = {one.inode for one in locks}
+    if client.level >= REMAINS:
+        with ignoring(errno.ENOENT):
+            message = Inherit(client.session, (Predecessor(before, ANY_SEQUENCE),), locks)
+            lost = set((await client.shared.leader.call(message, Inherited)).lost_locks)
+            client.locking.adopt(tuple(one for one in locks if one.inode not in lost))
+            await client.shared.leader.call(DropRemains((before,)), Done)
+    return lost
+
+
+async def save_aside(client: Client, directory: Path, reason: str) -> None:
+    """Save all writes of the journal in a rescue folder, and empty it."""
+    for inode, paths in journal.segments(directory).items():
+        await _rescue(client, directory, inode, paths, reason)
+        for path in paths:
+            path.unlink()
+
+
+async def _rescue(client: Client, state: Path, inode: int, paths: list[Path], reason: str) -> None:
+    """The volume's root gets the folder, since the journal does not know the file's directory."""
+    known = Circumstances({inode: Origin(Wanted.read(state).inode)}, {})
+    rescue = Rescue(client, os.uname().nodename, known)
+    writes = (write for path in paths for write in journal.writes_in(path))
+    await rescue.run(
+        Unapplied(Write(inode, at, at + len(data), data, Credentials(uid, 0)), reason)
+        for at, data, uid, _ in writes
+    )
+    where = ", ".join(rescue.folders.values()) or "no folder"
+    log.error("inode %d: writes are not applied, since %s; saved in: %s", inode, reason, where)
 
 
 async def replay(
@@ -100,7 +141,7 @@ async def replay(
             finally:
                 await file.close()
         if not is_whole:
-            log.error("inode %d: writes are lost that the last process had not passed on", inode)
+            await _rescue(client, directory, inode, paths, CHANGED)
             lost.add(inode)
             if on_loss:
                 on_loss(inode)

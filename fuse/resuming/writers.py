@@ -23,9 +23,8 @@ from fuse.resuming.state import Wanted
 
 WRITER, MAGIC = b"trusted.dfs.writer", b"dfs-writer 1 "
 DESCRIPTION_BYTES = 160
-REPLACED = (
-    "%s: node %s has taken this ReadWriteOnce volume, so unsynced writes of this one are lost"
-)
+REPLACED = "%s: node %s has taken this ReadWriteOnce volume, so unsynced writes are saved aside"
+TAKEN = "another node has taken this ReadWriteOnce volume"
 
 
 def label(node: str, inode: int) -> str:
@@ -51,6 +50,11 @@ async def successor(client: Client, mount: Wanted) -> str:
     with ignoring(errno.ENOENT):
         writer = await writer_of(client, mount.inode) if mount.writer else ""
     return "" if writer == mount.writer else writer
+
+
+async def objection(mount: Wanted, client: Client) -> str:
+    """Return why the mount's journal must not be replayed; "" if it may."""
+    return TAKEN if await successor(client, mount) else ""
 
 
 async def claim(client: Client, inode: int, node: str) -> str:

@@ -335,6 +335,7 @@ class LockService:
             if file and (file.delegate or any(self._is_taken(file, lock) for lock in one.held)):
                 raise os_failure(errno.ENOLCK, f"another session has locks of inode {one.inode}")
         self._introduced(message.session, message.locks)
+        before.is_expelled = True  # nobody would claim its remains
         return Done()
 
     def _grant_inherited(self, request: Request, wanted: Iterable[FileLocks]) -> list[int]:

@@ -10,7 +10,7 @@ import dataclasses
 import errno
 import logging
 import math
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -63,6 +63,7 @@ class Recovery:
     def __init__(self, client: Client) -> None:
         self._client, self._shared = client, client.shared
         self.rescuer = client  # a router, if the mount has one
+        self.objection: Callable[[Client], Awaitable[str]] | None = None  # see `Replays`
         self._case: _Case | None = None
         self._rescuing = Lock()
         self._unsaved = 0  # entries that wait for their rescue
@@ -190,6 +191,8 @@ class Recovery:
             await self._inherit(case, helper)
         if not case.has_remains:
             self._go_on_without_remains(case, NO_REMAINS)
+        elif self.objection and (reason := await self.objection(helper)):
+            self._apply_nothing(case, reason)
         case.circumstances.was_erased = shared.sessions.cleaning != case.cleaning
         await case.repetition.run(helper)
         inodes = [inode for inode in self._client.open_inodes() if inode not in case.broken]
@@ -247,9 +250,13 @@ class Recovery:
 
     def _go_on_without_remains(self, case: _Case, reason: str) -> None:
         self._settle(case, [])
+        self._apply_nothing(case, reason)
+        case.circumstances.knows_inodes = False
+
+    def _apply_nothing(self, case: _Case, reason: str) -> None:
         case.repetition.give_up(reason)
         case.broken = dict.fromkeys(self._client.open_inodes(), reason) | case.broken
-        case.circumstances.knows_inodes, case.locks = False, ()
+        case.locks = ()
 
     async def _reopen(self, case: _Case, helper: Client, inode: int) -> None:
         """Have the new session keep an open file, which may have no name."""

@@ -15,7 +15,7 @@ import logging
 import os
 import re
 import stat
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -88,7 +88,7 @@ class Rescue:
         """The paths of the rescue folders, by their inodes."""
         return {folder.inode: folder.path for folder in self._folders.values()}
 
-    async def run(self, unapplied: list[Unapplied]) -> None:
+    async def run(self, unapplied: Iterable[Unapplied]) -> None:
         for one in unapplied:
             await self._patiently(partial(self._save, *one))
         for folder in {folder.inode: folder for folder in self._folders.values()}.values():
