@@ -250,12 +250,11 @@ class Register(Program):
     """All mounts overwrite one file. No value ever comes back over a later one."""
 
     uid = 1004
-    size = 20_000
 
     def __init__(self, storm, directory):
         super().__init__(storm, directory)
-        self.began, self.ended = {}, {}  # by value
-        self.newest = 0.0  # when the latest write began that has been seen
+        self.began, self.ended, self.writers = {}, {}, {}  # by value
+        self.newest = 0.0  # when the latest write began that another mount has seen
         self.size = storm.chance.choice((16, 20_000))
 
     async def step(self, mount):
@@ -265,7 +264,7 @@ class Register(Program):
                 await self.read(mount.client)
                 return
             value = b"%016d" % next(self.numbers)
-            self.began[value] = now()
+            self.began[value], self.writers[value] = now(), mount.client
             await self.write(mount, value.ljust(self.size))
             self.ended[value] = now()
         if met:
@@ -278,7 +277,8 @@ class Register(Program):
         newest, row = self.newest, await client.lookup(self.directory, b"value")
         if (value := (await rig.contents(client, row.inode))[:16]) in self.began:
             assert self.ended.get(value, newest) >= newest, f"undone: {value} has come back"
-            self.newest = max(self.newest, self.began[value])
+            if self.writers[value] is not client:
+                self.newest = max(self.newest, self.began[value])
 
     async def check(self, client, placed, rescued):
         with ignoring(errno.ENOENT):
