@@ -4,6 +4,8 @@ import stat
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+import trio
+
 from dfs.client.replay.rescue import PREFIX
 from dfs.client.shards.router import open_router
 from dfs.messages.common import ROOT, Credentials
@@ -77,3 +79,14 @@ async def files_below(client, directory):
         if stat.S_ISREG(row.mode):
             (rescued if RESCUE in path else placed)[path] = await contents(client, row.inode)
     return placed, rescued
+
+
+def waiting_tasks():
+    """Where the tasks wait that belong to programs, faults or replays."""
+    lines, tasks = [], [trio.lowlevel.current_root_task()]
+    for task in tasks:
+        tasks += [child for nursery in task.child_nurseries for child in nursery.child_tasks]
+        frames = list(task.iter_await_frames())
+        if any("replay" in frame.f_code.co_filename for frame, _ in frames):
+            lines.append(" > ".join(f"{frame.f_code.co_name}:{line}" for frame, line in frames))
+    return "\n".join(lines)

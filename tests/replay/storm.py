@@ -9,6 +9,7 @@ import contextvars
 import errno
 import logging
 import random
+import re
 import sys
 import tempfile
 from collections import Counter
@@ -95,7 +96,7 @@ class Storm:
                     while len(self.nursery.child_tasks):
                         await self.world.clock.sleep(0.5)
                 if scope.cancelled_caught:
-                    self.world.fail(AssertionError(f"liveness: these wait:\n{waiting_tasks()}"))
+                    self.world.fail(AssertionError(f"liveness: these wait:\n{rig.waiting_tasks()}"))
             await self.check()
 
     async def prepare(self):
@@ -156,8 +157,8 @@ class Storm:
         async with self.cluster.client("checker") as checker:
             findings = (await self.cluster.fsck(checker)).findings
         faults = (one for one in findings if Severity(one.severity) != Severity.NOTE)
-        # Chunks that an ended session has abandoned are collected later.
-        wrong = [one.text for one in faults if "no part of any file" not in one.text]
+        # Abandoned chunks are collected later, and missing replicas are repaired later.
+        wrong = [one.text for one in faults if not re.search("no part of any|are wanted", one.text)]
         assert not wrong, f"fsck: {wrong}"
 
     # -- faults
@@ -242,17 +243,6 @@ class Storm:
         await self.world.clock.sleep(self.chance.choice((3.0, 12.0, 40.0)))
         for disk in disks:
             disk.capacity_bytes = CAPACITY_BYTES
-
-
-def waiting_tasks():
-    """Where the tasks wait that belong to programs, faults or replays."""
-    lines, tasks = [], [trio.lowlevel.current_root_task()]
-    for task in tasks:
-        tasks += [child for nursery in task.child_nurseries for child in nursery.child_tasks]
-        frames = list(task.iter_await_frames())
-        if any("replay" in frame.f_code.co_filename for frame, _ in frames):
-            lines.append(" > ".join(f"{frame.f_code.co_name}:{line}" for frame, line in frames))
-    return "\n".join(lines)
 
 
 def run(seed, directory):

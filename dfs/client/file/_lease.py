@@ -89,7 +89,9 @@ class FileLease:
 
     async def size(self) -> int:
         """The file's size as a reader here sees it."""
-        return await self._file.lasting(ChangingFile.size)
+        size_bytes = await self._file.lasting(ChangingFile.size)
+        self._file.must_not_be_lost()
+        return size_bytes
 
     def ends_at(self, offset: int) -> bool:
         """Whether an append would go there now. False if that is not known at once."""

@@ -222,6 +222,8 @@ class ChangingFile(KnownFile):
     async def own(self) -> None:
         """Get ownership of the file, and keep it until `Leases.end_write`."""
         if not self._shared.leases.begin_write(self.inode):
+            if self._writes.session.journal and not self._writes.is_clean:
+                await self._writes.until_stored()  # a release could wait for space without end
             await self._shared.in_time(partial(self._shared.rows.begin_write, self.inode))
         self._inherit_tail()
 

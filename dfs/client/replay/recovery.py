@@ -46,7 +46,6 @@ class _Case:
 
     session: ClientSession  # in which programs have worked
     locks: tuple[FileLocks, ...]
-    lock_users: dict[int, list[int]]  # uids, by the locked file
     circumstances: Circumstances
     cleaning: int  # as in `Registered`
     repetition: Repetition
@@ -96,7 +95,6 @@ class Recovery:
         self._case = _Case(
             session=session,
             locks=locks,
-            lock_users={file.inode: self._client.users_of(file.inode) for file in locks},
             circumstances=Circumstances(origins, self._parents(left, origins.values())),
             cleaning=shared.sessions.cleaning,
             repetition=Repetition(left.removed),
@@ -104,6 +102,8 @@ class Recovery:
             leftovers=[left],
             began_at=shared.env.clock.monotonic(),
         )
+        exclusive = (file.inode for file in locks if any(lock.exclusive for lock in file.held))
+        self._case.repetition.lockers = {inode: self._client.users_of(inode) for inode in exclusive}
         shared.leader.hold_requests()
         shared.nursery.start_soon(self._run, self._case)
 
@@ -195,6 +195,7 @@ class Recovery:
             self._apply_nothing(case, reason)
         case.circumstances.was_erased = shared.sessions.cleaning != case.cleaning
         await case.repetition.run(helper)
+        self._break_writers(case)
         inodes = [inode for inode in self._client.open_inodes() if inode not in case.broken]
         await for_each(
             inodes, partial(self._reopen, case, helper), at_once=shared.limits.max_in_flight
@@ -226,7 +227,7 @@ class Recovery:
         for quota, files, size_bytes in got.reservations:
             reservation = session.reservations[quota]
             reservation.files, reservation.bytes = files, size_bytes
-        self._lose_locks(case, frozenset(got.lost_locks))
+        self._lose_locks(case, got.lost_locks)
         shared.locking.adopt(case.locks)
 
     def _settle(self, case: _Case, answers: list[dict[int, Answer]]) -> None:
@@ -235,18 +236,21 @@ class Recovery:
             case.repetition.put_first(settled, has_times=at == 0)
         case.settled = len(case.leftovers)
 
-    def _lose_locks(self, case: _Case, lost: frozenset[int]) -> None:
-        """See J12. The kernel's write-backs have no caller, so the files count, too."""
-        client, repetition = self._client, case.repetition
-        for file in (file for file in case.locks if file.inode in lost):
-            case.broken[file.inode] = LOCK_LOST
-            if any(lock.exclusive for lock in file.held):
-                repetition.barred.update(case.lock_users[file.inode])
-                repetition.set_aside[file.inode] = None
-        for inode in client.open_inodes():
-            if repetition.barred.intersection(client.writers_of(inode)):
-                case.broken[inode], repetition.set_aside[inode] = LOCK_LOST, None
-        case.locks = tuple(file for file in case.locks if file.inode not in lost)
+    def _lose_locks(self, case: _Case, lost: tuple[int, ...]) -> None:
+        """See J12."""
+        repetition = case.repetition
+        case.broken.update(dict.fromkeys(lost, LOCK_LOST))
+        for inode in filter(repetition.lockers.__contains__, lost):
+            repetition.barred.update(repetition.lockers[inode])
+            repetition.set_aside[inode] = None
+        case.locks = tuple(file for file in case.locks if file.inode not in case.broken)
+        self._break_writers(case)
+
+    def _break_writers(self, case: _Case) -> None:
+        """The kernel's write-backs have no caller, so the files of barred users count, too."""
+        for inode in self._client.open_inodes():
+            if case.repetition.barred.intersection(self._client.writers_of(inode)):
+                case.broken[inode], case.repetition.set_aside[inode] = LOCK_LOST, None
 
     def _go_on_without_remains(self, case: _Case, reason: str) -> None:
         self._settle(case, [])
@@ -279,7 +283,7 @@ class Recovery:
         for inode, reason in case.broken.items():
             text = f"inode {inode} must be opened again, since this mount was cut off and {reason}"
             client.break_file(inode, Failure(Code.NO_SESSION, text, errno=errno.EIO))
-        shared.locking.keep_only(frozenset(file.inode for file in case.locks))
+        shared.locking.keep_only({file.inode for file in case.locks}.difference(case.broken))
         for inode, failure in repetition.errors.items():
             client.note_error(inode, failure)
         if heir is not None:

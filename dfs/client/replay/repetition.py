@@ -66,6 +66,7 @@ class Repetition:
         self.set_aside: dict[int, None] = {}  # inodes of which nothing more is applied
         self.errors: dict[int, Failure] = {}  # of files whose data could not be written
         self.barred: set[int] = set()  # uids (J12)
+        self.lockers: dict[int, list[int]] = {}  # uids, by a file with an exclusive lock
         self._todo: deque[Entry] = deque()
         self._changed: set[int] = set()  # files whose data others have changed
         self._doubtful: set[int] = set()  # see `Settled`
@@ -120,6 +121,7 @@ class Repetition:
             self.set_aside[entry.inode] = None
         elif entry.numbered.number:
             self.set_aside[entry.numbered.number] = None
+            self.barred.update(self.lockers.get(entry.numbered.number, ()))  # it guards nothing
         elif _guards_data(entry.numbered.operation):
             self.set_aside.update(dict.fromkeys(_numbers(entry.found)))
         else:

@@ -1,0 +1,19 @@
+"""A mount that is cut off, or finds the cluster full, loses nothing that it has answered."""
+
+import pytest
+
+from tests.replay import storm
+from tests.replay.scenes import SCENES
+
+
+@pytest.mark.parametrize("name", SCENES)
+def test_a_scene(name, tmp_path, expected_logs):
+    expected_logs("")
+    SCENES[name](tmp_path)
+
+
+@pytest.mark.seeds(0, weight=30)
+def test_every_answered_change_is_applied_once_or_saved_aside(seed, tmp_path, expected_logs):
+    expected_logs("")
+    reach = storm.run(seed, tmp_path)
+    assert reach["entries"] or seed
