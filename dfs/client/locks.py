@@ -24,7 +24,7 @@ from typing import TypeVar
 import trio
 
 from dfs.client.masters.leader import Leader
-from dfs.client.masters.session import ClientSession
+from dfs.client.masters.session import ClientSession, Mark
 from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
@@ -42,7 +42,7 @@ from dfs.messages.locks import (
     LocksReturned,
     RecallLocks,
 )
-from dfs.namespace.locks import Locks, first_conflict, with_lock, without
+from dfs.namespace.locks import EVERY_LOCK, Locks, first_conflict, with_lock, without
 from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
@@ -67,6 +67,7 @@ class _File:
     lost: bool = False  # with the session
     claim: FileLocks | None = None  # the state before a release that is not published
     releases: int = 0  # of exclusive locks
+    released_at: Mark = (0, 0)  # the last of them, in the session
     published: trio.Event | None = None  # while that is in progress
     reported: bool = False  # the leader knows of `waiting`
     # Of the last message; one higher once the leader has granted something in answer.
@@ -260,7 +261,7 @@ class FileLocking:
         """The owner is about to give up these bytes, or to share them."""
         own = (one for one in file.held if one.exclusive and (one.kind, one.owner) == (kind, owner))
         if self.publish and any(one.start < end and start < one.end for one in own):
-            file.releases += 1
+            file.releases, file.released_at = file.releases + 1, self._leases.session.mark()
             file.claim = file.claim or FileLocks(file.inode, file.kept, file.held)
 
     async def _until_published(self, file: _File) -> None:
@@ -458,9 +459,23 @@ class FileLocking:
         for file in self._files.values():
             file.free.notify_all()
 
-    def claims(self) -> tuple[FileLocks, ...]:
-        """Return the locks that the next session has to inherit."""
-        return tuple(FileLocks(f.inode, False, f.held) for f in self._files.values() if f.held)
+    def leave(self, session: ClientSession) -> tuple[tuple[FileLocks, ...], list[int]]:
+        """Return the locks that a mount's next session needs, and the files whose locks guard
+        changes (J12).
+
+        A released lock still counts until its changes are committed. While a program has another
+        lock of that file, the kernel may have more of them.
+        """
+        needed, guarding = [], []
+        for file in self._files.values():
+            has_changes = file.claim is not None and session.lacks_changes_before(file.released_at)
+            file.claim, file.released_at = file.claim if has_changes or file.held else None, (0, 0)
+            claimed = _claimed(file)
+            if held := EVERY_LOCK if file.claim and claimed.kept else claimed.held:
+                needed.append(FileLocks(file.inode, False, held))
+            if has_changes or any(lock.exclusive for lock in file.held):
+                guarding.append(file.inode)
+        return tuple(needed), guarding
 
     def adopt(self, locks: tuple[FileLocks, ...]) -> None:
         """The leader has given these locks to this client, which has no others."""
@@ -476,7 +491,8 @@ class FileLocking:
 
     def keep_only(self, inodes: Container[int]) -> None:
         """All locks that programs hold in other files are lost."""
-        self._forfeit([at for at, file in self._files.items() if file.held and at not in inodes])
+        locked = (at for at, file in self._files.items() if file.held or file.claim)
+        self._forfeit([at for at in locked if at not in inodes])
 
     def _forfeit(self, inodes: list[int]) -> None:
         for file in map(self._files.pop, inodes):

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from dfs.messages.locks import ENDLESS, Lock, LockKind
 
 Locks = tuple[Lock, ...]
+EVERY_LOCK: Locks = tuple(Lock(kind, 0, exclusive=True) for kind in LockKind)  # of a file
 _place = attrgetter("kind", "start", "owner")  # the order of locks
 
 

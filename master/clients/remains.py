@@ -16,7 +16,7 @@ from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Done
 from dfs.messages.locks import FileLocks, Lock
 from dfs.messages.remains import DropRemains, Inherit, Inherited, Predecessor
-from dfs.namespace.locks import Locks
+from dfs.namespace.locks import EVERY_LOCK, Locks
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import REMAINS
 from master.clients.sessions import LiveSessions
@@ -26,7 +26,7 @@ from master.shared import Shared
 from master.state import credentials, queries, remains
 from master.state.commands import EndSession
 from master.state.level import level_at_least
-from master.state.remains import ALL_LOCKS, INODES_MAX, LeaveRemains, NoteLocks, Remains
+from master.state.remains import INODES_MAX, LeaveRemains, NoteLocks, Remains
 
 log = logging.getLogger(__name__)
 
@@ -116,14 +116,14 @@ class RemainsKeeper:
         recent_ns = self._raft.clock.now_ns() - EXACT_NOTES_NS
         is_exact = any(one.locked is not None and one.ended_ns > recent_ns for one in lacking)
         exact = Lock(lock.kind, 0, lock.exclusive, lock.start, lock.end)
-        return NoteLocks(inode, (exact,) if is_exact else ALL_LOCKS)
+        return NoteLocks(inode, (exact,) if is_exact else EVERY_LOCK)
 
     async def note(self, note: NoteLocks) -> None:
         await self._change(note)
 
     def watches(self, inode: int) -> bool:
         """Whether the leader has to see each lock of the file."""
-        return bool(self._lacking(inode, ALL_LOCKS))
+        return bool(self._lacking(inode, EVERY_LOCK))
 
     def _lacking(self, inode: int, locks: Locks) -> list[Remains]:
         concerned = (*self._of_file.get(inode, ()), *self._of_any_file)

@@ -19,9 +19,9 @@ from msgspec import field
 from msgspec.structs import replace
 
 from dfs.messages.common import Done, Refused
-from dfs.messages.locks import Lock, LockKind
+from dfs.messages.locks import Lock
 from dfs.messages.remains import DropRemains
-from dfs.namespace.locks import Locks, exclude
+from dfs.namespace.locks import EVERY_LOCK, Locks, exclude
 from dfs.namespace.quotas import Use
 from dfs.namespace.records import decode_blob, encode_blob, key, key2, key_number, range_of
 from dfs.namespace.tables import Readable
@@ -42,7 +42,6 @@ NOTED_LOCKS_MAX = 16  # of one file; more count as all of its locks
 ANSWERS_MAX = 40_000  # more than a client leaves unconfirmed
 # What an inherited reservation may add to a quota that is full by now: more than a journal has.
 FILES_MAX, BYTES_MAX = 1 << 14, 1 << 30
-ALL_LOCKS: Locks = tuple(Lock(kind, 0, exclusive=True) for kind in LockKind)
 
 
 class ExpectRemains(Message, tag=1954):
@@ -211,7 +210,7 @@ def note_locks(transaction: Transaction, command: NoteLocks) -> Done:
         new = [lock for lock in command.locks if remains.lacks_note(inode, lock)]
         if new and remains.taken is not None:
             noted = (*remains.taken.get(inode, ()), *new)
-            taken = remains.taken | {inode: noted if len(noted) <= NOTED_LOCKS_MAX else ALL_LOCKS}
+            taken = remains.taken | {inode: noted if len(noted) <= NOTED_LOCKS_MAX else EVERY_LOCK}
             is_full = remains.locked is None and len(taken) > NOTED_FILES_MAX
             changed = replace(remains, taken=None if is_full else taken)
             _put(transaction.tables, REMAINS, remains.session, changed)

@@ -38,6 +38,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.metadata import Answer, Replica
 
 UNDONE = "undone"  # as `detail` of NO_SESSION: the call has had no effect, and can be repeated
+Mark = tuple[int, int]  # a moment of a session: how many changes and writes it has had
 
 
 @dataclass(slots=True)
@@ -161,6 +162,14 @@ class ClientSession:
         """End the session, and its work with it."""
         self.is_over = True
         self._scope.cancel()
+
+    def mark(self) -> Mark:
+        return self.commits.added, self.journal.entered if self.journal else 0
+
+    def lacks_changes_before(self, mark: Mark) -> bool:
+        """Whether anything from before that moment is not committed."""
+        changes, writes = mark
+        return self.commits.done < changes or bool(self.journal and self.journal.has_one_of(writes))
 
     def close_journal(self, times: list[Change]) -> Leftover:
         """Return the journal of a session that ends. `times` follow its last change."""

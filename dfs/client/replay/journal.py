@@ -147,7 +147,7 @@ class Journal:
         self.entered = 0  # writes, since the session began
         self.batch_sequence = 0  # of the first change in flight; 0 for none
         self.asked: dict[int, ops.Operation] = {}  # of the leader, by sequence number
-        self._writes: dict[Write, None] = {}
+        self._writes: dict[Write, int] = {}  # each with `entered` before it
         self._covered: deque[Write] = deque()  # by rising `covered_by`
         self._counts: dict[int, int] = {}  # of each file's writes
         self._origins: dict[int, Origin] = {}  # of the same files
@@ -161,6 +161,10 @@ class Journal:
     @property
     def is_large(self) -> bool:
         return 2 * self.size_bytes > self._limit_bytes
+
+    def has_one_of(self, first: int) -> bool:
+        """Whether any of the session's first so many writes is still here."""
+        return next(iter(self._writes.values()), first) < first
 
     async def until_trimmed(self) -> None:
         """Return when a write has left the journal, or the session has ended."""
@@ -200,7 +204,7 @@ class Journal:
             if row is not None and not row.nlink:
                 self._removed[inode] = None
         self._counts[inode] += 1
-        self._writes[write] = None
+        self._writes[write] = self.entered
         self.entered += 1
         self.size_bytes += len(write.data) + ENTRY_BYTES
         if self.is_large:

@@ -20,7 +20,7 @@ from dfs._parallel import for_each
 from dfs.client.client import Client
 from dfs.client.masters.session import ClientSession
 from dfs.client.replay.journal import Change, Journal, Leftover, Origin
-from dfs.client.replay.repetition import LOCK_LOST, Repetition, Unapplied
+from dfs.client.replay.repetition import LOCK_LOST, Repetition, Unapplied, caller_of
 from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages import operations as ops
@@ -91,7 +91,7 @@ class Recovery:
     def _begin(self, session: ClientSession, *, is_refused: bool) -> None:
         """Take the journal of a session in the step in which it ends."""
         shared, left = self._shared, session.close_journal(self._client.pending_times())
-        origins, locks = self._origins(left), shared.locking.claims()
+        origins, (locks, guarding) = self._origins(left), shared.locking.leave(session)
         self._case = _Case(
             session=session,
             locks=locks,
@@ -102,8 +102,10 @@ class Recovery:
             leftovers=[left],
             began_at=shared.env.clock.monotonic(),
         )
-        exclusive = (file.inode for file in locks if any(lock.exclusive for lock in file.held))
-        self._case.repetition.lockers = {inode: self._client.users_of(inode) for inode in exclusive}
+        # If a locked file is closed already, any user may have had the lock.
+        everybody = [caller_of(entry).uid for entry in (*left.writes, *left.changes.values())]
+        for inode in guarding:
+            self._case.repetition.lockers[inode] = self._client.users_of(inode) or everybody
         shared.leader.hold_requests()
         shared.nursery.start_soon(self._run, self._case)
 
