@@ -19,7 +19,7 @@ import trio
 from dfs._parallel import for_each
 from dfs.client.client import Client
 from dfs.client.masters.session import ClientSession
-from dfs.client.replay.journal import Change, Journal, Leftover, Origin
+from dfs.client.replay.journal import Change, Entry, Journal, Leftover, Origin
 from dfs.client.replay.repetition import LOCK_LOST, Repetition, Unapplied, caller_of
 from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.errors import Code, Failure, ignoring
@@ -103,7 +103,8 @@ class Recovery:
             began_at=shared.env.clock.monotonic(),
         )
         # If a locked file is closed already, any user may have had the lock.
-        everybody = [caller_of(entry).uid for entry in (*left.writes, *left.changes.values())]
+        entries: list[Entry] = [*left.writes, *left.changes.values()]
+        everybody = [caller_of(entry).uid for entry in entries]
         for inode in guarding:
             self._case.repetition.lockers[inode] = self._client.users_of(inode) or everybody
         shared.leader.hold_requests()
