@@ -159,11 +159,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of the cache at {{ $labels.instance }} hangs, is slow or fails"
-      - alert: DfsSessionLost
-        expr: increase(dfs_client_lost_sessions_total[10m]) > 0
+      - alert: DfsChangesSavedAside
+        expr: increase(dfs_client_unapplied_changes_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lost its session; files that were open there fail"
+          summary: "{{ $labels.instance }} was cut off, and could not apply all of its changes"
       - alert: DfsClientAwaited
         expr: max(dfs_master_longest_recall_seconds) > 10
         for: 30s

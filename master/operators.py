@@ -103,6 +103,7 @@ class Operators:
         self._gateway_keys = gateway_keys
         self._services = services
         self.erasures: Callable[[], ErasureStatus | None] = lambda: None
+        self.rescue_folders: Callable[[], tuple[str, ...]] = tuple
         self._blocked_volumes = blocked_volumes
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
@@ -179,6 +180,7 @@ class Operators:
             else None,
             shard=shard_status(self._shared),
             gateway_notes=_gateway_notes.read(self._tables),
+            rescue_folders=() if request.connection.credential else self.rescue_folders(),
         )
 
     def _servers(self, heard: Chunkservers | None) -> tuple[ServerStatus, ...]:

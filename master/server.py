@@ -73,6 +73,7 @@ class MasterServer:
             self._shared, *of_leader, self._blocked_volumes, self._gateway_keys
         )
         self._operators.erasures = self._erasure_status
+        self._operators.rescue_folders = self._rescue_folders
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
             env,
@@ -95,6 +96,9 @@ class MasterServer:
 
     def _erasure_status(self) -> ErasureStatus | None:
         return None if self.leadership is None else self.leadership.erasure.status()
+
+    def _rescue_folders(self) -> tuple[str, ...]:
+        return () if self.leadership is None else self.leadership.sessions.rescue_folders()
 
     def _blocked_volumes(self) -> int:
         return 0 if self.leadership is None else self.leadership.access.space.blocked_count()

@@ -67,7 +67,7 @@ def judge(answers: Sequence[Answer]) -> Health:
         found += mirror_health.of_site(status.mirror)
         found += [*service_health.of_audit(status.audit), *service_health.of_search(status.search)]
         found += service_health.of_erasures(status.erasures)
-        found += service_health.of_alerts(status)
+        found += [*service_health.of_alerts(status), *service_health.of_rescues(status)]
         found += (Finding(State.SAFE, code, text) for code, text in status.gateway_notes)
         for server in chunkservers.joined(status, repair):
             is_stuck = bool(repair and repair.stuck)

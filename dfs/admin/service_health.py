@@ -46,6 +46,13 @@ def of_erasures(status: ErasureStatus | None) -> Iterator[Finding]:
         yield Finding(State.SAFE, "ERASURE_PENDING", text)
 
 
+def of_rescues(status: ClusterStatus) -> Iterator[Finding]:
+    for path in status.rescue_folders:
+        text = f"a mount was cut off, and saved changes that it could not apply in {quoted(path.encode())}"
+        remedy = "Read NOT-APPLIED.txt there, take what is needed, and remove the folder"
+        yield Finding(State.SAFE, "CHANGES_SAVED_ASIDE", printable(f"{text}. {remedy}"))
+
+
 def _of_last_good(status: ClusterStatus) -> Iterator[Finding]:
     if status.history and status.history.last_good:
         names = ", ".join(map(quoted, status.history.last_good))

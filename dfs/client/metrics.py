@@ -34,7 +34,8 @@ COUNTERS = {
     "checksum_mismatches": "Answers of chunkservers that did not match their checksums.",
     "dropped_replicas": "Replicas taken out of their chunk's set because they failed a write.",
     "write_errors": "Writes that failed for good; write, fsync or close reports them.",
-    "lost_sessions": "Sessions that expired; files that were open are lost.",
+    "lost_sessions": "Sessions that expired.",
+    "unapplied_changes": "Changes that a mount could not apply after that, and saved aside.",
 }
 # The same for `CacheMeter`. Without a `cache_dir` they are 0.
 DISK_CACHE_COUNTERS = {

@@ -485,6 +485,7 @@ class ClusterStatus(Message, tag=173):
     erasures: ErasureStatus | None = None  # None: none is unfinished
     shard: ShardStatus | None = None  # None in a cluster that has neither shards nor a region
     gateway_notes: tuple[tuple[str, str], ...] = ()  # code and sentence; from release 0.20.0 on
+    rescue_folders: tuple[str, ...] = ()  # as mounts report them to the leader
 
 
 class GetStateDigest(Message, tag=174):

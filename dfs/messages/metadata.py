@@ -47,6 +47,9 @@ class CloseSession(Message, tag=63):
     session: int
 
 
+RESCUE_FOLDERS_MAX = 8
+
+
 class RegisterOpens(Message, tag=64):
     """A session's heartbeat, with all inodes that it has open.
 
@@ -76,6 +79,7 @@ class RegisterOpens(Message, tag=64):
     lacks_root: bool = False  # it is a mount that cannot reach all open files by their inodes
     lacks_host_pids: bool = False  # it is a mount in a pid namespace, which may hide its programs
     replays: bool = False  # it is a mount that keeps a journal: `dfs.messages.remains`
+    rescue_folders: tuple[str, ...] = ()  # the paths of at most RESCUE_FOLDERS_MAX that still exist
 
 
 class Registered(Message, tag=62):

@@ -224,6 +224,7 @@ _classify(
     proofs=msgspec.Raw,  # only compared with those of the inodes that it claims
     shards_version=NUMBER,
     unreached=_many(SMALL, NAMED_MAX),
+    rescue_folders=_many(Annotated[str, Meta(max_length=1024)], metadata.RESCUE_FOLDERS_MAX),
 )
 _classify(metadata.OpenInode, session=SESSION, inode=INODE)
 _classify(metadata.CloseInode, session=SESSION, inode=INODE)

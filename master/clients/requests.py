@@ -162,6 +162,7 @@ class Clients:
             live.shards_version = message.shards_version
             live.lacks_lanes, live.lacks_root = message.lacks_lanes, message.lacks_root
             live.lacks_host_pids = message.lacks_host_pids
+            live.rescue_folders = message.rescue_folders
         if message.replays:
             self._remains.expect(session)
         introduced, holds = True, True

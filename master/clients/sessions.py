@@ -45,6 +45,7 @@ class LiveSession:
     lacks_lanes: bool = False
     lacks_root: bool = False
     lacks_host_pids: bool = False
+    rescue_folders: tuple[str, ...] = ()
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:
@@ -159,6 +160,9 @@ class LiveSessions:
         """How many of their clients do not know that level, as far as is known."""
         releases = (live.release for live in self._live.values())
         return sum((release or UNREPORTED).level < level for release in releases)
+
+    def rescue_folders(self) -> tuple[str, ...]:
+        return tuple(path for live in self._live.values() for path in live.rescue_folders)
 
     def is_open(self, inode: int) -> bool:
         return any(inode in live.opens for live in self._live.values())

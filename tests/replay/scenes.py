@@ -12,12 +12,14 @@ from itertools import count
 import pytest
 import trio
 
+from dfs.admin import service_health
 from dfs.client import snapshots
 from dfs.client.replay.repetition import Repetition
 from dfs.client.replay.rescue import REPORT
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.messages import operations as ops
+from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
 from dfs.messages.sessions import DropSession
@@ -377,8 +379,16 @@ async def an_overwrite_is_saved_aside_and_reported(s):
     await s.ann.sync_all()
     report = await s.expect({b"file": LARGE + b"bob"}, {b"file": b"ann" + LARGE[3:] + b"bob"})
     assert "/top/file: not written, since another client has changed it" in report
-    (folder,) = (row for name, row in (await rig.listing(s.bob, s.top)).items() if name != b"file")
+    name, folder = min((await rig.listing(s.bob, s.top)).items())
     assert (folder.uid, stat.S_IMODE(folder.mode)) == (ANN.uid, 0o700)
+    await s.ann.shared.sessions.refresh()
+    (finding,) = service_health.of_rescues(await s.bob.cluster_call(GetClusterStatus()))
+    assert "/top/dfs-unsaved-ann-" in finding.text
+    for inner in await rig.listing(s.ann, folder.inode):
+        await s.ann.perform(ops.Unlink(folder.inode, inner, ANN))
+    await s.ann.perform(ops.RemoveDirectory(s.top, name, ANN))
+    await s.clock.sleep(40.0)
+    assert not (await s.bob.cluster_call(GetClusterStatus())).rescue_folders
 
 
 @scene()

@@ -161,6 +161,7 @@ class Sessions:
         self.lacks_lanes = False  # although this is a mount
         self.lacks_root = False  # as in `RegisterOpens`
         self.lacks_host_pids = False  # likewise
+        self.rescue_folders: Callable[[], tuple[str, ...]] = tuple  # likewise
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
@@ -587,6 +588,7 @@ class Sessions:
             lacks_root=self.lacks_root,
             lacks_host_pids=self.lacks_host_pids,
             replays=session.journal is not None,
+            rescue_folders=self.rescue_folders(),
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()

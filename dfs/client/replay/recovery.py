@@ -26,7 +26,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.messages import operations as ops
 from dfs.messages.common import Done
 from dfs.messages.locks import FileLocks
-from dfs.messages.metadata import Answer
+from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
 from dfs.rpc.codec import decode
 from dfs.runtime.lock import Lock
@@ -69,6 +69,7 @@ class Recovery:
         self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
         self._host = client.shared.description.partition(" ")[0]
         client.shared.sessions.keep_journals(client.new_journal, self._begin)
+        client.shared.sessions.rescue_folders = self._newest_folders
         client.shared.recovery = self
 
     # -- what the client asks
@@ -82,9 +83,8 @@ class Recovery:
         async with self._rescuing:
             pass
 
-    def folders(self) -> tuple[str, ...]:
-        """The paths of the rescue folders that their writers have not removed yet."""
-        return tuple(self._folders.values())
+    def _newest_folders(self) -> tuple[str, ...]:
+        return tuple(path[-1024:] for path in list(self._folders.values())[-RESCUE_FOLDERS_MAX:])
 
     # -- the end of a session
 
