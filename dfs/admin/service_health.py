@@ -48,7 +48,8 @@ def of_erasures(status: ErasureStatus | None) -> Iterator[Finding]:
 
 def of_rescues(status: ClusterStatus) -> Iterator[Finding]:
     for path in status.rescue_folders:
-        text = f"a mount was cut off, and saved changes that it could not apply in {quoted(path.encode())}"
+        where = quoted(path.encode())
+        text = f"a mount was cut off, and saved changes that it could not apply in {where}"
         remedy = "Read NOT-APPLIED.txt there, take what is needed, and remove the folder"
         yield Finding(State.SAFE, "CHANGES_SAVED_ASIDE", printable(f"{text}. {remedy}"))
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dfs import config
-from dfs.client.client import open_client
+from dfs.client import open_client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, SetAttributes, Unlink
