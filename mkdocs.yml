@@ -106,6 +106,7 @@ nav:
       - internals/pages.md
       - internals/locks.md
       - internals/quotas.md
+      - internals/replay.md
       - internals/resuming.md
       - internals/clones.md
       - internals/packs.md

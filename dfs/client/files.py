@@ -287,6 +287,7 @@ class Files:
         if written or self.shared.sessions.commits.uncommitted:
             self.send_inodes(written)
             await self.commit_inodes(written)
+        await self.shared.leader.until_resumed()  # a replay has them, if the session has ended
 
     def clean_version(self, inode: int) -> int | None:
         """The `data_version` of an open file, if it is known to have no bytes beyond its end."""
