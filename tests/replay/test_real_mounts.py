@@ -1,0 +1,162 @@
+"""Real mounts that are paused, or that fill their cluster."""
+
+import hashlib
+import os
+import random
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+
+from dfs.upgrade.levels import REMAINS
+from tests.stored.cluster import facts, fill
+from tests.waiting import until
+from tests.whole.earlier import Cluster, source_of
+
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
+WRITE = "import sys; open(sys.argv[2], 'wb').write(open(sys.argv[1], 'rb').read())"
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    made = Cluster(tmp_path)
+    yield made
+    made.source = None
+    made("down", "--force", "--purge", "--yes")
+
+
+def mounted(cluster, count):
+    places = [cluster.root.parent / f"mount-{number}" for number in range(count)]
+    for place in places:
+        cluster.ok("up", "--masters", 1, "--mount", place)
+    return places
+
+
+@contextmanager
+def paused(pid):
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def pause_loses_nothing(cluster, here, there):
+    pid = min(
+        (one["id"], one["pid"]) for one in cluster.status()["processes"] if one["role"] == "mount"
+    )[1]
+    data = os.urandom(100_000)
+    (here / "inbox").mkdir()
+    with (
+        closing(sqlite3.connect(here / "base", autocommit=True)) as base,
+        (here / "inbox/log").open("ab", buffering=0) as log,
+    ):
+        base.execute("create table rows (number)")
+        base.execute("insert into rows values (1)")
+        log.write(b"before ")
+        (here / "inbox/moved").write_bytes(data)
+        with paused(pid):
+            subprocess.run(["ls", "-l", there / "inbox"], check=True, capture_output=True)
+            with closing(sqlite3.connect(there / "base", timeout=60)) as other:
+                assert other.execute("select * from rows").fetchall() == [(1,)]
+        log.write(b"after")
+        base.execute("insert into rows values (2)")
+    assert (there / "inbox/moved").read_bytes() == data
+    assert (there / "inbox/log").read_bytes() == b"before after"
+    with closing(sqlite3.connect(there / "base")) as other:
+        assert other.execute("select * from rows").fetchall() == [(1,), (2,)]
+    assert not list(there.rglob("dfs-unsaved-*"))
+
+
+def test_a_pause_loses_no_file_no_transaction_and_no_descriptor(cluster):
+    pause_loses_nothing(cluster, *mounted(cluster, 2))
+
+
+@pytest.mark.long(covered_by="test_a_pause_loses_no_file_no_transaction_and_no_descriptor")
+def test_a_cluster_of_the_level_before_opens_whole_and_keeps_remains(cluster, tmp_path):
+    cluster.source = source_of("d6973cec", tmp_path / "earlier")
+    here, there = mounted(cluster, 2)
+    assert cluster.overview()["leader"]["level"] == REMAINS - 1
+    fill(here / "old")
+    before = facts(here / "old")
+    cluster.ok("down")
+    cluster.source = None
+    cluster.ok("up")
+    until(lambda: cluster.overview()["leader"]["level"] >= REMAINS)
+    assert facts(there / "old") == before
+    pause_loses_nothing(cluster, here, there)
+    assert cluster.dfs("--config", cluster.root / "client.toml", "fsck").returncode == 0
+
+
+@pytest.fixture
+def small_disks(cluster):
+    """Each chunkserver has space for 24 MiB, besides its reserve."""
+    disks = [cluster.root / f"chunkserver-{number}" for number in (1, 2, 3)]
+    for disk in disks:
+        disk.mkdir(parents=True)
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", "size=88m,mode=700", "tmpfs", disk], check=True
+        )
+    yield
+    cluster("down", "--force")
+    for disk in disks:
+        subprocess.run(["umount", disk], check=True)
+
+
+def store_until_refused(local, place, dice):
+    """Return the digests of the files whose programs have exited with 0."""
+    stored = {}
+    for number in range(1000):
+        data, name = dice.randbytes(dice.choice((20_000, 300_000, 3_000_000))), f"file-{number}"
+        (source := local / name).write_bytes(data)
+        command = dice.choice(
+            (
+                ["cp", source, place],
+                ["mv", source, place],
+                ["sh", "-c", 'tar -cC "$0" "$1" | tar -xC "$2"', local, name, place],
+                [sys.executable, "-S", "-c", WRITE, source, place / name],
+            )
+        )
+        began = time.monotonic()
+        done = subprocess.run(command, capture_output=True, text=True)
+        source.unlink(missing_ok=True)
+        if done.returncode:
+            assert "No space left" in done.stderr or "Wrote only" in done.stderr, done.stderr
+            return stored, time.monotonic() - began
+        stored[name] = hashlib.sha256(data).digest()
+    raise AssertionError("the cluster does not fill up")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting small file systems needs root")
+@pytest.mark.parametrize(
+    ("count", "times"),
+    [(2, 1), pytest.param(4, 100, marks=[pytest.mark.long, pytest.mark.timeout(3600)])],
+)
+@pytest.mark.usefixtures("small_disks")
+def test_a_program_that_succeeds_on_a_filling_cluster_leaves_a_whole_file(
+    cluster, tmp_path, count, times
+):
+    mounts = mounted(cluster, count)
+
+    def work(number, turn):
+        (local := tmp_path / f"local-{number}").mkdir(exist_ok=True)
+        (place := mounts[number] / f"{turn}-{number}").mkdir()
+        stored, refused_s = store_until_refused(local, place, random.Random(f"{turn} {number}"))
+        for name, digest in stored.items():
+            data = (mounts[number - 1] / place.name / name).read_bytes()
+            assert hashlib.sha256(data).digest() == digest, f"{place / name} has {len(data)} bytes"
+        return place, len(stored), round(refused_s, 1)
+
+    with ThreadPoolExecutor(count) as pool:
+        for turn in range(times):
+            places, files, seconds = zip(*pool.map(work, range(count), [turn] * count), strict=True)
+            print(f"fill {turn}: {files} files, refused after {seconds} s", flush=True)
+            assert sum(files) > 5
+            for place in places:
+                shutil.rmtree(place)
