@@ -263,6 +263,11 @@ class Files:
             for _ in range(file.handles):
                 self.shared.sessions.current.opens.remove(inode)
 
+    def note_overtaken(self, inode: int) -> None:
+        """Others have changed the open file while this mount was cut off."""
+        if (file := self._files.get(inode)) is not None:
+            file.history.overtaken += 1
+
     def note_error(self, inode: int, failure: Failure) -> None:
         """Have the inode's next sync fail."""
         history = self._history_of(inode) or self._remembered.setdefault(inode, History())

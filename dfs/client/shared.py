@@ -29,6 +29,7 @@ from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.sessions import Sessions
 from dfs.client.meter import ClientMeter
+from dfs.client.replay.journal import Origin, Write
 from dfs.client.rows.inode_numbers import Numbers
 from dfs.client.rows.leases import Leases
 from dfs.client.rows.listings import Listings
@@ -73,6 +74,7 @@ class Replays(Protocol):
     objection: Callable[[Any], Awaitable[str]] | None
 
     def unsaved(self) -> int: ...
+    def save_aside(self, write: Write, origin: Origin) -> None: ...
     async def until_rescued(self) -> None: ...
 
 

@@ -6,6 +6,7 @@ from typing import Protocol
 
 from dfs.client.rows._file_users import FileUser
 from dfs.layout import FILE_MAX_BYTES
+from dfs.runtime import Buffer
 from fuse.backend import BackendFile
 
 
@@ -25,6 +26,11 @@ class Lease(Permit, Protocol):
     @property
     def is_paused(self) -> bool: ...
 
+    @property
+    def overtaken(self) -> int: ...
+
+    def save_aside(self, offset: int, data: Buffer) -> None: ...
+
     async def own(self) -> None: ...
 
     async def size(self) -> int: ...
@@ -41,6 +47,10 @@ class _Alone:
 
     is_held = is_owned = True
     is_paused = False
+    overtaken = 0
+
+    def save_aside(self, offset: int, data: Buffer) -> None:
+        raise AssertionError("nobody can overtake this backend")
 
     async def until_held(self) -> None:
         return None

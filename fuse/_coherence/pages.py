@@ -344,6 +344,7 @@ class Pages:
     ) -> None:
         """Write pages that were changed through a mapping. Raises FUSEError."""
         file, lease = self.files.of(handle), lease_of(handle.file)
+        overtaken = lease.overtaken
 
         async def read_base(start: int, length_bytes: int) -> bytes | None:
             with suppress(Failure):  # then the whole pages are written
@@ -355,6 +356,9 @@ class Pages:
             if not lease.is_owned:
                 await lease.own()
             try:
+                if base is None and lease.overtaken != overtaken:  # it would undo others' writes
+                    lease.save_aside(start, piece)
+                    return
                 piece = piece[: max(0, await lease.size() - start)]
                 if base is not None and len(piece):
                     piece = merged(base, piece, bytes(await handle.file.read(start, len(piece))))

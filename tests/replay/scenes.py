@@ -511,7 +511,8 @@ async def a_new_leader_notes_locks_for_a_session_that_it_never_heard(s):
         before = s.ann.session
         s.cut()
         s.world.crash(s.cluster.leader())
-        await lock_and_leave(s.bob, inode, Lock(LockKind.RANGE, 1, False, 0, 1))
+        async with rig.mounted(s.world.env("carl"), s.cluster.client_config()) as carl:
+            await lock_and_leave(carl, inode, Lock(LockKind.RANGE, 1, False, 0, 1))
         s.world.heal(reset=True)
         await s.until_next(before)
 

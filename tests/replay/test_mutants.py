@@ -19,7 +19,9 @@ from dfs.errors import Failure
 from master.clients.remains import RemainsKeeper
 from master.state import remains
 from tests.house import ROOT
+from tests.marks import always
 from tests.replay.scenes import SCENES
+from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
 
 MUTANTS = {}
@@ -98,7 +100,7 @@ edit(
 )
 edit(
     "J6 a write leaves the journal before it is committed",
-    "all_arrives_when_others_only_look",
+    "a_name_that_is_taken_stays_with_the_other",
     Journal.close,
     "if write.covered_by > committed",
     "if write.covered_by == math.inf",
@@ -243,14 +245,12 @@ def test_every_rule_has_a_mutant():
     assert {name.split()[0] for name in MUTANTS} == set(rules)
 
 
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize("name", always(MUTANTS, "J11 an overwrite ignores others' changes"))
 def test_a_scene_finds_the_mutant(name, tmp_path, expected_logs):
     expected_logs("")
     scene, plant = MUTANTS[name]
-    found = AssertionError, Failure, pytest.fail.Exception
     with Taps() as taps:
         plant(taps)
-        with pytest.RaisesGroup(
-            pytest.RaisesExc(found), allow_unwrapped=True, flatten_subgroups=True
-        ):
+        with pytest.raises((Exception, pytest.fail.Exception)) as raised:
             SCENES[scene](tmp_path)
+    assert isinstance(innermost(raised.value), AssertionError | Failure | pytest.fail.Exception)

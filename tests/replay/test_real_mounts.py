@@ -1,6 +1,7 @@
 """Real mounts that are paused, or that fill their cluster."""
 
 import hashlib
+import mmap
 import os
 import random
 import shutil
@@ -10,7 +11,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -47,11 +48,12 @@ def paused(pid):
         os.kill(pid, signal.SIGCONT)
 
 
+def first_mount(cluster):
+    return min((id, pid) for (role, id), pid in cluster.pids().items() if role == "mount")[1]
+
+
 def pause_loses_nothing(cluster, here, there):
-    pid = min(
-        (one["id"], one["pid"]) for one in cluster.status()["processes"] if one["role"] == "mount"
-    )[1]
-    data = os.urandom(100_000)
+    data, pid = os.urandom(100_000), first_mount(cluster)
     (here / "inbox").mkdir()
     with (
         closing(sqlite3.connect(here / "base", autocommit=True)) as base,
@@ -76,6 +78,27 @@ def pause_loses_nothing(cluster, here, there):
 
 def test_a_pause_loses_no_file_no_transaction_and_no_descriptor(cluster):
     pause_loses_nothing(cluster, *mounted(cluster, 2))
+
+
+@pytest.mark.long(covered_by="test_replay.py")
+def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster):
+    here, there = mounted(cluster, 2)
+    pid = first_mount(cluster)
+    with ExitStack() as stack:
+        for name in ("alone", "shared"):
+            (here / name).write_bytes(bytes(8192))
+            file = stack.enter_context((here / name).open("r+b"))
+            stack.enter_context(mapped := mmap.mmap(file.fileno(), 0))
+            mapped[:4] = b"here"
+        with paused(pid), (there / "shared").open("r+b") as other:
+            other.seek(4)
+            other.write(b"there")
+        (saved,) = until(lambda: list(there.glob("dfs-unsaved-*/shared")))
+        until(lambda: saved.read_bytes().startswith(b"here"))
+        with pytest.raises(OSError, match="Input/output error"):
+            os.fsync(file.fileno())
+    assert (there / "alone").read_bytes().startswith(b"here")
+    assert (there / "shared").read_bytes().startswith(b"\0\0\0\0there")
 
 
 @pytest.mark.long(covered_by="test_a_pause_loses_no_file_no_transaction_and_no_descriptor")

@@ -16,16 +16,18 @@ from dfs.client.file.modification import ChangingFile
 from dfs.client.rows._file_users import FileUser
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
+from dfs.messages.common import Credentials
 from dfs.namespace import snapshot_inodes
+from dfs.runtime import Buffer
 
 
 class FileLease:
     """A handle's view of its file's lease."""
 
-    __slots__ = ("_file", "_leases", "_shared")
+    __slots__ = ("_caller", "_file", "_leases", "_shared")
 
-    def __init__(self, shared: Shared, file: ChangingFile) -> None:
-        self._shared = shared
+    def __init__(self, shared: Shared, file: ChangingFile, caller: Credentials) -> None:
+        self._shared, self._caller = shared, caller
         self._leases = shared.leases
         self._file = file
 
@@ -77,6 +79,15 @@ class FileLease:
     def is_paused(self) -> bool:
         """Whether this client holds writes back for a snapshot."""
         return self._leases.writes_are_held
+
+    @property
+    def overtaken(self) -> int:
+        """In how many of this mount's outages others have changed the file (J11)."""
+        return self._file.history.overtaken
+
+    def save_aside(self, offset: int, data: Buffer) -> None:
+        """Save pages from before such an outage in a rescue folder."""
+        self._file.save_aside(offset, data, self._caller)
 
     async def own(self) -> None:
         """Get ownership, and count as a use of the turn. Raises as a write does."""

@@ -111,6 +111,12 @@ class ChangingFile(KnownFile):
         self._shared.meter.written_bytes += len(data)
         return True
 
+    def save_aside(self, offset: int, data: Buffer, caller: Credentials) -> None:
+        """Have a mount save a write in a rescue folder."""
+        assert self._shared.recovery is not None
+        write = _entry(self.inode, offset, data, caller, False)
+        self._shared.recovery.save_aside(write, Origin(self.directory, self._storage_class))
+
     def _enter(self, write: Write) -> Write:
         """Put a write into the journal, which the session has (J6)."""
         session = self._writes.session

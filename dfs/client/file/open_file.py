@@ -41,7 +41,7 @@ class OpenFile:
         write: bool,
     ) -> None:
         self.inode = state.inode
-        self.lease = state.new_lease()  # for a cache of the file's data outside of this client
+        self.lease = state.new_lease(caller)  # for a cache of the data outside of this client
         self.attributes = attributes
         self.unchanged = unchanged
         self._state = state

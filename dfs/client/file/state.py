@@ -75,9 +75,9 @@ class FileState(ChangingFile):
         self.first_read: FirstRead | None = None
         self._read_bytes = 0
 
-    def new_lease(self) -> FileLease:
+    def new_lease(self, caller: Credentials) -> FileLease:
         """For a handle. If the file kept it, only the garbage collector could free the two."""
-        return FileLease(self._shared, self)
+        return FileLease(self._shared, self, caller)
 
     def pending_times(self) -> Change | None:
         """Return the mtime of uncommitted writes, as an entry of the journal."""
@@ -381,6 +381,7 @@ class FileState(ChangingFile):
         user, old, handles = self.lose(expired()), self.history, list(self.open_handles)
         # What is still in progress here must not change what the successor knows.
         history = History(unsynced=old.unsynced, errors=old.errors, closed_at=old.closed_at)
+        history.overtaken = old.overtaken
         if not handles:
             return None
         new = type(self)(self._shared, handles[0].attributes, history, self._on_released)

@@ -19,8 +19,8 @@ import trio
 from dfs._parallel import for_each
 from dfs.client.client import Client
 from dfs.client.masters.session import ClientSession
-from dfs.client.replay.journal import Change, Entry, Journal, Leftover, Origin
-from dfs.client.replay.repetition import LOCK_LOST, Repetition, Unapplied, caller_of
+from dfs.client.replay.journal import Change, Entry, Journal, Leftover, Origin, Write
+from dfs.client.replay.repetition import CHANGED, LOCK_LOST, Repetition, Unapplied, caller_of
 from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages import operations as ops
@@ -36,6 +36,7 @@ log = logging.getLogger(__name__)
 
 NO_REMAINS = "the masters have kept nothing of the mount's session"
 _AGAIN_S = 0.5  # until a round is repeated that has failed
+_LATE_S = 0.5  # for further pages, so that all get one rescue folder
 _FOLDERS_LOOK_S = 30.0  # between two looks whether rescue folders still exist
 _DEPTH_MAX = 64  # of the directories that are remembered above a file
 
@@ -53,6 +54,7 @@ class _Case:
     leftovers: list[Leftover]  # of that session, and of the replays that were interrupted
     settled: int = 0  # how many of them `repetition` has got
     broken: dict[int, str] = field(default_factory=dict)  # files whose descriptors fail, and why
+    overtaken: list[int] = field(default_factory=list)  # open files that others have changed
     began_at: float = 0.0
 
 
@@ -66,6 +68,7 @@ class Recovery:
         self._case: _Case | None = None
         self._rescuing = Lock()
         self._unsaved = 0  # entries that wait for their rescue
+        self._late: list[tuple[Write, Origin]] = []  # see `save_aside`
         self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
         self._host = client.shared.description.partition(" ")[0]
         client.shared.sessions.keep_journals(client.new_journal, self._begin)
@@ -83,6 +86,21 @@ class Recovery:
         async with self._rescuing:
             pass
 
+    def save_aside(self, write: Write, origin: Origin) -> None:
+        """Save pages that were changed before an outage, in which others changed their file."""
+        if not self._late:
+            self._shared.nursery.start_soon(self._rescue_late)
+        self._late.append((write, origin))
+        self._unsaved += 1
+        self._report([Unapplied(write, CHANGED)])
+
+    async def _rescue_late(self) -> None:
+        async with self._rescuing:
+            await self._shared.env.clock.sleep(_LATE_S)
+        late, self._late = self._late, []
+        known = Circumstances({write.inode: origin for write, origin in late}, {})
+        await self._rescue([Unapplied(write, CHANGED) for write, _ in late], known)
+
     def _newest_folders(self) -> tuple[str, ...]:
         return tuple(path[-1024:] for path in list(self._folders.values())[-RESCUE_FOLDERS_MAX:])
 
@@ -92,6 +110,9 @@ class Recovery:
         """Take the journal of a session in the step in which it ends."""
         shared, left = self._shared, session.close_journal(self._client.pending_times())
         origins, (locks, guarding) = self._origins(left), shared.locking.leave(session)
+        for inode in filter(self._client.writers_of, self._client.open_inodes()):
+            if row := shared.leases.held.record(inode):  # a kernel may have changed pages of it
+                left.versions.known.setdefault(inode, row.data_version)
         self._case = _Case(
             session=session,
             locks=locks,
@@ -269,6 +290,9 @@ class Recovery:
         """Have the new session keep an open file, which may have no name."""
         try:
             await helper.shared.patiently(partial(helper.shared.sessions.open_inode, inode))
+            if inode in case.repetition.versions.known:
+                version = (await helper.attributes(inode)).data_version
+                case.overtaken += [inode] * case.repetition.has_changed(inode, version)
         except Failure as failure:
             if failure.code is not Code.ERRNO:
                 raise
@@ -287,6 +311,8 @@ class Recovery:
             text = f"inode {inode} must be opened again, since this mount was cut off and {reason}"
             client.break_file(inode, Failure(Code.NO_SESSION, text, errno=errno.EIO))
         shared.locking.keep_only({file.inode for file in case.locks}.difference(case.broken))
+        for inode in case.overtaken:
+            client.note_overtaken(inode)
         for inode, failure in repetition.errors.items():
             client.note_error(inode, failure)
         if heir is not None:

@@ -138,7 +138,7 @@ class Repetition:
             raise _conflict(FOLLOWS)
         await (self._write if isinstance(entry, Write) else self._change)(client, entry)  # type: ignore[arg-type]
 
-    def _has_changed(self, inode: int, version: int) -> bool:
+    def has_changed(self, inode: int, version: int) -> bool:
         if self.versions.known.get(inode, version) != version:
             self._changed.add(inode)
         return inode in self._changed
@@ -175,7 +175,7 @@ class Repetition:
             row = await client.attributes(inode)
             if not row.nlink and inode not in self._removed:
                 raise _conflict("another client has removed it")
-            is_changed = self._has_changed(inode, row.data_version)
+            is_changed = self.has_changed(inode, row.data_version)
             if is_changed and not write.appends:
                 raise _conflict()
             if is_changed and await self._has_landed(file, write):
@@ -220,7 +220,7 @@ class Repetition:
         """Only a file's owner may set it. Otherwise the file keeps the time of the replay."""
 
         def check(found: Found) -> None:
-            if any(row and self._has_changed(inode, row.data_version) for row in found):
+            if any(row and self.has_changed(inode, row.data_version) for row in found):
                 raise _conflict()
 
         if inode not in self.set_aside:
@@ -258,7 +258,7 @@ class Repetition:
         await self._open(client, inode)
         await shared.patiently(partial(shared.rows.begin_write, inode))
         try:
-            if self._has_changed(inode, (await client.attributes(inode)).data_version):
+            if self.has_changed(inode, (await client.attributes(inode)).data_version):
                 raise _conflict()
             await client.set_attributes(replace(operation, keep_tail=False))
             self._mtimes.pop(inode, None)
@@ -271,7 +271,7 @@ class Repetition:
         changed = [
             row is not None
             and stat.S_ISREG(row.mode)
-            and self._has_changed(row.number, row.data_version)
+            and self.has_changed(row.number, row.data_version)
             for row in found
         ]
         same = [_is_same(*pair) for pair in zip(change.found, found, strict=True)]
