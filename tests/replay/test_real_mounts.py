@@ -64,7 +64,7 @@ def pause_loses_nothing(cluster, here, there):
         log.write(b"before ")
         (here / "inbox/moved").write_bytes(data)
         with paused(pid):
-            subprocess.run(["ls", "-l", there / "inbox"], check=True, capture_output=True)
+            os.listdir(there / "inbox")  # a child process would wait to close the open files
             with closing(sqlite3.connect(there / "base", timeout=60)) as other:
                 assert other.execute("select * from rows").fetchall() == [(1,)]
         log.write(b"after")
