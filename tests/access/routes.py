@@ -25,7 +25,7 @@ ALIKE = """
     POST /sync/versions; POST /sync/list; POST /sync/changes; POST /sync/wait; POST /sync/watch;
     POST /sync/fetch; POST /sync/read; POST /sync/outline; POST /sync/segments; POST /sync/uploads;
     POST /sync/uploads/piece; POST /sync/uploads/seal; POST /sync/batch; POST /sync/open;
-    POST /sync/confirm; POST /sync/confirmed; POST /files/{file_id}/comments;
+    POST /sync/confirm; POST /sync/confirmed; POST /sync/erased; POST /files/{file_id}/comments;
     DELETE /files/{file_id}/comments/{id}; PUT /files/{file_id}/favourite;
     DELETE /files/{file_id}/favourite; POST /files/{file_id}/edit; GET /edits/{edit_id};
     POST /edits/{edit_id}; PUT /edits/{edit_id}/cursor; PUT /jobs/{uuid}; GET /jobs/{uuid};

@@ -39,7 +39,7 @@ from dfs.gateway.web.dav import methods as dav
 from dfs.gateway.web.editing import calls as editing
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import account, links, login, provider_login
-from dfs.gateway.web.sync import batches, confirmations, contents, following
+from dfs.gateway.web.sync import batches, confirmations, contents, erasures, following
 from dfs.http.connection import Request
 
 # The first route that fits is taken.
@@ -67,6 +67,7 @@ ROUTES: tuple[Route, ...] = (
     *contents.ROUTES,
     *batches.ROUTES,
     *confirmations.ROUTES,
+    *erasures.ROUTES,
     *search.ROUTES,
     *_exact_search.ROUTES,
     *previews.ROUTES,
