@@ -88,6 +88,7 @@ def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster):
         for name in ("alone", "shared"):
             (here / name).write_bytes(bytes(8192))
             file = stack.enter_context((here / name).open("r+b"))
+            os.fsync(file.fileno())
             stack.enter_context(mapped := mmap.mmap(file.fileno(), 0))
             mapped[:4] = b"here"
         with paused(pid), (there / "shared").open("r+b") as other:
