@@ -172,7 +172,7 @@ async def none_before_an_error_is_reported(s: Scene, client: Client, file: OpenF
 
 
 @finds(
-    (OpenFile.write_run, "self._closed or ", ""), (OpenFile.write_run, "not self._write or ", "")
+    (OpenFile.write_run, "self._closed or ", ""), (OpenFile.write_run, "not self.writes or ", "")
 )
 async def none_without_a_handle_for_writing(s: Scene, client: Client, file: OpenFile) -> None:
     assert not offer(await client.open_file(file.inode, ROOT, write=False), ONE)
