@@ -30,7 +30,7 @@ NOBODY = 65534
 START_S, END_S = 300.0, 30.0  # sixteen mounts may start at once on one slow processor
 CACHE_BYTES = 64 << 20
 CONNECTIONS = Path("/sys/fs/fuse/connections")
-LOST_SESSION = "has expired: files open are lost"
+LOST_SESSION = "has ended: programs wait"
 STANDARD_ERROR = 2
 
 

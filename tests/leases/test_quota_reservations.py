@@ -75,7 +75,7 @@ def test_room_is_given_back_though_a_program_is_killed_that_waits_for_that(tmp_p
                 world.partition("b", name)
             await make(two, b"y", directory)
             with clock.move_on_after(0.5):
-                await two.shared.quotas._give_back_all()
+                await two.shared.quotas.give_back_all()
             world.heal()
             await clock.sleep(10)
             assert not promised(cluster, directory)
