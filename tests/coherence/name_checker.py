@@ -6,6 +6,7 @@ names of one rename change. It excuses only this:
 - A change that did not return, or failed with an error such as EIO, may take effect at any time.
   So may one that a mount refuses after its loss.
 - A lost mount's changes may be gone, unless it synced before or another mount has seen them.
+  If it was only paused, they may take effect later, or be saved in a rescue folder.
 - A listing is not atomic. It may repeat a name that is made meanwhile, and lack one that a rename
   replaces meanwhile.
 - Until a change returns, other programs of its own mount may see the old name or mode.
@@ -18,6 +19,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from posixpath import dirname, join
 
+from dfs.client.replay.rescue import PREFIX
 from tests.coherence.findings import Kind, Violation
 from tests.coherence.history import FILE_MODE, NAME_CHANGES, NEVER, Act, Call, Contents, History
 from tests.coherence.registers import Fact, Register
@@ -34,6 +36,11 @@ def name_violations(history: History) -> Iterator[Violation]:
 class _Checker:
     def __init__(self, history: History) -> None:
         self._losses = history.losses
+        self._returns = {  # by a mount that has outlived its session, the end of its last pause
+            stop.mount: stop.ended
+            for stop in history.stops
+            if stop.mount in history.losses and stop.ended != NEVER
+        }
         self._calls = sorted(history.calls, key=lambda call: call.began)
         self._registers: dict[tuple[str, str], Register] = {}
         self._found: list[Violation] = []
@@ -85,10 +92,15 @@ class _Checker:
         is_synced = is_covered and call.ended <= self._synced.get(call.mount, -NEVER)
         return NEVER if is_synced else self._loss(call)
 
+    def _may_be_replayed(self, change: Call) -> bool:
+        is_earlier = change.began <= self._returns.get(change.mount, -NEVER)
+        return is_earlier and self._holds_until(change) != NEVER
+
     def _may_overlap(self, change: Call, listing: Call) -> bool:
         """On a lost mount, the undoing of a change may overlap, too."""
         is_undone = change.mount == listing.mount and self._holds_until(change) <= listing.ended
         is_open = is_undone or self._is_unknown(change) or change.ended >= listing.began
+        is_open |= self._may_be_replayed(change) and self._loss(change) <= listing.ended
         return is_open and change.began <= listing.ended
 
     # -- registers
@@ -135,6 +147,8 @@ class _Checker:
         else:
             self._note_effects(call)
             self._note_conditions(call)
+            if self._may_be_replayed(call):
+                self._note_effects(replace(call, began=self._loss(call), ended=NEVER))
 
     def _note_effects(self, call: Call) -> None:
         if call.act in _NAMING:
@@ -167,7 +181,7 @@ class _Checker:
         elif call.refusal == "ENOTEMPTY":
             self._saw_present(call, call.name)
             children = self._children[call.name] or [join(call.name, "*")]
-            if len(children) == 1:
+            if len(children) == 1 and not self._returns:
                 self._saw_present(call, *children)
         elif call.act in (Act.CREATE, Act.MKDIR, Act.LINK):
             # Linux refuses these once the inode is dead, a moment before stat misses its name.
@@ -220,6 +234,8 @@ class _Checker:
         self._saw_present(call, call.name)
         counts = Counter[str]()
         for entry, inode in call.entries:
+            if self._returns and entry.startswith(PREFIX):
+                continue
             counts[name := join(call.name, entry)] += 1
             self._saw_inode(call, name, inode)
         for name, count in counts.items():

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.coherence.checker import violations
-from tests.coherence.history import FILE_MODE, NEVER, Act, Call, Contents, History
+from tests.coherence.history import FILE_MODE, NEVER, Act, Call, Contents, History, Stop
 
 A, B, C = range(3)  # mounts
 INODES = {"f": 11, "g": 12, "h": 13}
@@ -317,3 +317,9 @@ def test_calls_in_one_order_pass_however_wide_their_intervals(seed: int) -> None
                 ended, fields = NEVER, {"file": str(moment)}
             calls.append(call(act, moment, began, ended=ended, **fields))
         assert kinds(calls) == []
+
+
+def test_only_a_mount_that_was_paused_makes_a_name_late() -> None:
+    calls, lost = [create(0), misses(12), sees(22)], {A: 10}
+    assert violations(History(calls, losses=lost))
+    assert not violations(History(calls, losses=lost, stops=[Stop(A, 10, 20)]))
