@@ -29,6 +29,13 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="making network namespaces needs root"),
 ]
 NOBODY = 65534
+# One process does all of it: while the link is cut, a new child would wait to close the jobs' files.
+CUT = """
+ip link set "to$0" nomaster || exit
+ls -lR "$1" >/dev/null 2>&1 &
+sleep "$2"
+ip link set "to$0" master bridge0
+"""
 
 
 def run(*words, **options):
@@ -195,9 +202,6 @@ def test_programs_finish_as_on_a_local_disk(work):
     jobs, is_over = [], threading.Event()
     with two_mounts(work) as (network, here, there), ThreadPoolExecutor(len(kinds)) as pool:
 
-        def plug(words):
-            run(*network.on(hosts.SWITCH, "ip", "link", "set", f"to{hosts.CLIENTS[0]}", *words))
-
         def until_all_go_on():
             marks = [job.steps for job in jobs]
             until(
@@ -217,11 +221,7 @@ def test_programs_finish_as_on_a_local_disk(work):
         try:
             for seconds in (3, 10, 60, 600):
                 until_all_go_on()
-                plug(["nomaster"])
-                listing = subprocess.Popen(["ls", "-lR", there], stdout=subprocess.DEVNULL)
-                pause(seconds)
-                plug(["master", "bridge0"])
-                listing.wait()  # it fails for names that are removed while it lists them
+                run(*network.on(hosts.SWITCH, "sh", "-c", CUT, hosts.CLIENTS[0], there, seconds))
             until_all_go_on()
         finally:
             is_over.set()
