@@ -27,6 +27,9 @@ class Lease(Permit, Protocol):
     def is_paused(self) -> bool: ...
 
     @property
+    def is_broken(self) -> bool: ...
+
+    @property
     def overtaken(self) -> int: ...
 
     def save_aside(self, offset: int, data: Buffer) -> None: ...
@@ -46,7 +49,7 @@ class _Alone:
     """For a backend without leases. No other client can change its files."""
 
     is_held = is_owned = True
-    is_paused = False
+    is_paused = is_broken = False
     overtaken = 0
 
     def save_aside(self, offset: int, data: Buffer) -> None:

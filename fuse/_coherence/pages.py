@@ -353,12 +353,16 @@ class Pages:
 
         @handler
         async def write_back(start: int, piece: Buffer, base: bytes | None) -> None:
-            if not lease.is_owned:
-                await lease.own()
             try:
-                if base is None and lease.overtaken != overtaken:  # it would undo others' writes
-                    lease.save_aside(start, piece)
-                    return
+                if not lease.is_owned:
+                    await lease.own()
+            except Failure:
+                if not lease.is_broken:
+                    raise
+            if lease.is_broken or (base is None and lease.overtaken != overtaken):
+                lease.save_aside(start, piece)  # it might undo others' writes
+                return
+            try:
                 piece = piece[: max(0, await lease.size() - start)]
                 if base is not None and len(piece):
                     piece = merged(base, piece, bytes(await handle.file.read(start, len(piece))))

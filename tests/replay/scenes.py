@@ -98,7 +98,9 @@ class Stage:
             await self.clock.sleep(1.0)
         yield
         self.world.heal(reset=True)
+        healed_at = self.clock.monotonic()
         await self.until_next(before)
+        assert self.clock.monotonic() - healed_at < 40.0, "the replay has stalled"
 
     def cut(self, *, one_way=False):
         for server in (*self.cluster.running, *self.cluster.storing):
@@ -293,6 +295,23 @@ async def a_file_without_a_name_stays_open(s):
 
 
 @scene()
+async def files_that_are_gone_do_not_stall_the_replay(s):
+    nameless, others = await s.file(b"nameless", b"old"), await s.file(b"others")
+    await others.close()
+    await s.ann.perform(ops.Unlink(s.top, b"nameless", ANN))
+    await s.file(b"owned")
+    await nameless.append(b" new")
+    for inode in (nameless.inode, others.inode):
+        await s.ann.perform(ops.SetAttributes(inode, ANN, mode=0o600))
+    await rig.put(s.ann, s.top, b"temporary", b"data", ANN)
+    await s.ann.perform(ops.Unlink(s.top, b"temporary", ANN))
+    async with s.away():
+        await s.bob.perform(ops.Unlink(s.top, b"others", ROOT))
+    assert await rig.whole(nameless) == b"old new"
+    assert stat.S_IMODE((await s.ann.attributes(nameless.inode)).mode) == 0o600
+
+
+@scene()
 async def nameless_files_are_freed_when_space_is_short(s):
     file = await s.file(b"file", LARGE)
     async with s.away():
@@ -465,6 +484,20 @@ async def what_was_written_into_a_removed_folder_is_saved_further_up(s):
     await s.expect({}, {b"inode-%d" % old.inode: b"written", b"new": b"made"})
 
 
+@scene()
+async def the_rescue_folder_is_outside_of_the_writers_trees(s):
+    home = refs = await rig.folder(s.ann, s.top, b"home", ANN)
+    for name in (b"project", b".git", b"refs"):
+        refs = await rig.folder(s.ann, refs, name, ANN)
+    await s.ann.sync_all()
+    await rig.put(s.ann, refs, b"topic", b"ann", ANN)
+    async with s.away():
+        await rig.put(s.bob, refs, b"topic", b"bob")
+    report = await s.expect({b"home/project/.git/refs/topic": b"bob"}, {b"topic": b"ann"})
+    assert "refs/topic: not made, since another client has taken the name" in report
+    assert min(await rig.listing(s.bob, home)).startswith(rig.RESCUE)
+
+
 # -- locks
 
 
@@ -587,6 +620,20 @@ async def accepted_data_waits_for_space(s):
     s.empty_disks()
     await s.ann.sync_all()
     await s.expect({b"file": LARGE})
+
+
+@scene()
+async def a_writer_waits_for_the_space_of_a_file_that_is_not_in_the_trash(s):
+    old, file = await s.file(b"old", LARGE + OTHER), await s.file(b"file")
+    s.fill_disks()
+    await s.clock.sleep(3.0)
+    await s.ann.set_attributes(ops.SetAttributes(old.inode, ANN, size_bytes=0))
+    await s.ann.commit()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(file.write, 0, LARGE)
+        await s.clock.sleep(4.0)
+        s.empty_disks()  # a full disk needs more than this file to take a chunk again
+    await s.expect({b"old": b"", b"file": LARGE})
 
 
 @scene()

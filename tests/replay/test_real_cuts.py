@@ -29,7 +29,7 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="making network namespaces needs root"),
 ]
 NOBODY = 65534
-# One process does all of it: while the link is cut, a new child would wait to close the jobs' files.
+# One process does it all: during the cut, a new child would wait to close the jobs' files.
 CUT = """
 ip link set "to$0" nomaster || exit
 ls -lR "$1" >/dev/null 2>&1 &

@@ -1,5 +1,6 @@
 """Real mounts that are paused, or that fill their cluster."""
 
+import fcntl
 import hashlib
 import mmap
 import os
@@ -81,7 +82,8 @@ def test_a_pause_loses_no_file_no_transaction_and_no_descriptor(cluster):
 
 
 @pytest.mark.long(covered_by="test_replay.py")
-def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster):
+@pytest.mark.parametrize("loses_lock", [False, True])
+def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster, loses_lock):
     here, there = mounted(cluster, 2)
     pid = first_mount(cluster)
     with ExitStack() as stack:
@@ -90,8 +92,11 @@ def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster):
             file = stack.enter_context((here / name).open("r+b"))
             os.fsync(file.fileno())
             stack.enter_context(mapped := mmap.mmap(file.fileno(), 0))
+            if loses_lock and name == "shared":
+                fcntl.flock(file, fcntl.LOCK_SH)
             mapped[:4] = b"here"
         with paused(pid), (there / "shared").open("r+b") as other:
+            fcntl.flock(other, fcntl.LOCK_EX)
             other.seek(4)
             other.write(b"there")
         (saved,) = until(lambda: list(there.glob("dfs-unsaved-*/shared")))

@@ -85,6 +85,11 @@ class FileLease:
         """In how many of this mount's outages others have changed the file (J11)."""
         return self._file.history.overtaken
 
+    @property
+    def is_broken(self) -> bool:
+        """Whether a mount's replay has made the handle fail."""
+        return self._file.lost is not None and self._shared.recovery is not None
+
     def save_aside(self, offset: int, data: Buffer) -> None:
         """Save pages from before such an outage in a rescue folder."""
         self._file.save_aside(offset, data, self._caller)

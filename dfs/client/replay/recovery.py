@@ -68,6 +68,7 @@ class Recovery:
         self._case: _Case | None = None
         self._rescuing = Lock()
         self._unsaved = 0  # entries that wait for their rescue
+        self._knows_inodes = True  # as in the last recovery's `Circumstances`
         self._late: list[tuple[Write, Origin]] = []  # see `save_aside`
         self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
         self._host = client.shared.description.partition(" ")[0]
@@ -87,7 +88,7 @@ class Recovery:
             pass
 
     def save_aside(self, write: Write, origin: Origin) -> None:
-        """Save pages that were changed before an outage, in which others changed their file."""
+        """Save pages that were changed before an outage, and cannot be written after it."""
         if not self._late:
             self._shared.nursery.start_soon(self._rescue_late)
         self._late.append((write, origin))
@@ -99,6 +100,7 @@ class Recovery:
             await self._shared.env.clock.sleep(_LATE_S)
         late, self._late = self._late, []
         known = Circumstances({write.inode: origin for write, origin in late}, {})
+        known.knows_inodes = self._knows_inodes
         await self._rescue([Unapplied(write, CHANGED) for write, _ in late], known)
 
     def _newest_folders(self) -> tuple[str, ...]:
@@ -318,7 +320,7 @@ class Recovery:
         if heir is not None:
             shared.sessions.continue_session_of(heir.shared.sessions)
         shared.pool.close()  # chunkservers take a session's writes only on its newest connection
-        self._case = None
+        self._case, self._knows_inodes = None, case.circumstances.knows_inodes
         shared.leader.resume_requests()
         shared.sessions.keep_now()
         took_s = shared.env.clock.monotonic() - case.began_at

@@ -27,10 +27,16 @@ from dfs.namespace.records import Inode
 
 OPEN_FILES_MAX = 64
 CHANGED = "another client has changed it"
+REMOVED = "another client has removed it"
 LOCK_LOST = "another client has got a lock that this user had"
 FOLLOWS = "an earlier change of it was not applied"
+_REASONS = {
+    errno.EEXIST: "another client has taken the name",
+    errno.ENOENT: "another client has removed it or its folder",
+}
 # These only pass on what `Write` entries have.
 _CARRIERS = (ops.AllocateChunks, ops.CommitWrite, ops.SetContents)
+_OF_INODE = (ops.SetAttributes, ops.SetXattr, ops.RemoveXattr)
 _ACLS = b"system."
 
 
@@ -104,7 +110,7 @@ class Repetition:
             except Failure as failure:
                 if failure.code is Code.NO_SESSION:
                     raise
-                self._leave_out(entry, failure.message)
+                self._leave_out(entry, _REASONS.get(failure.errno, failure.message))
             self._todo.popleft()
             self._entered = None
         for inode in list(self._files):
@@ -174,7 +180,7 @@ class Repetition:
         try:
             row = await client.attributes(inode)
             if not row.nlink and inode not in self._removed:
-                raise _conflict("another client has removed it")
+                raise _conflict(REMOVED)
             is_changed = self.has_changed(inode, row.data_version)
             if is_changed and not write.appends:
                 raise _conflict()
@@ -226,7 +232,8 @@ class Repetition:
         if inode not in self.set_aside:
             operation = ops.SetAttributes(inode, caller, mtime_ns=mtime_ns)
             with ignoring(Code.ERRNO, Code.UNAVAILABLE, Code.OVERLOADED):
-                await client.repeat(operation, Repeated(0, check))
+                if (await client.attributes(inode)).nlink:
+                    await client.repeat(operation, Repeated(0, check))
 
     # -- names and attributes
 
@@ -241,6 +248,13 @@ class Repetition:
             return
         if isinstance(operation, ops.Create):
             operation = replace(operation, exclusive=True)
+        if (
+            isinstance(operation, _OF_INODE)
+            and not (await client.attributes(operation.inode)).nlink
+        ):
+            if change.found[0] is not None and change.found[0].nlink:
+                raise _conflict(REMOVED)
+            await self._open(client, operation.inode)  # or the masters may be freeing it
         try:
             answer = await client.repeat(operation, Repeated(number, partial(self._check, change)))
         except Failure as failure:

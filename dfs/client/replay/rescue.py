@@ -1,9 +1,10 @@
 """Saves the entries that a replay has left out, in folders of their writers: rule J14.
 
-A *rescue folder* is `dfs-unsaved-HOST-TIME`, with mode 0700, in the nearest directory at or above
-the entry's in which its writer may make one. Its file `REPORT` lists what was not applied, and
-why. Nothing outside of these folders is changed, but that a writer's own file moves into one if it
-could not replace another.
+A *rescue folder* is `dfs-unsaved-HOST-TIME`, with mode 0700, at the top of its writer's own
+directories around the entry, so that it is outside of trees that programs manage, such as `.git`.
+If the writer may make none there, it is further up. Its file `REPORT` lists what was not applied,
+and why. Nothing outside of these folders is changed, but that a writer's own file moves into one if
+it could not replace another.
 
 These are ordinary calls of the mount, so a further pause does not disturb them.
 """
@@ -316,7 +317,8 @@ class Rescue:
     async def _new_folder(self, directory: int, caller: Credentials) -> _Folder:
         """If the writer may make no directory anywhere, root makes it at the top."""
         own = await self._attributes(directory)
-        for parent, maker in (*((up, caller) for up in await self._upwards(directory)), (0, ROOT)):
+        places = await self._from_own_top(await self._upwards(directory), caller)
+        for parent, maker in (*((up, caller) for up in places), (0, ROOT)):
             parent = parent or self._client.root_inode
             if (caller.uid, parent) in self._folders:
                 return self._folders[caller.uid, parent]
@@ -333,10 +335,23 @@ class Rescue:
             with ignoring(Code.ERRNO):  # a credential may map the caller to another user
                 await self._client.set_attributes(owner)
             await self._set_class(made, own.storage_class if own else 0)
-            folder = _Folder(made.inode, caller, await self._path(parent, name))
+            folder = _Folder(made.inode, caller, await self._path(parent, name, is_present=True))
             self._folders[caller.uid, parent] = folder
             return folder
         raise AssertionError("the last attempt raises")
+
+    async def _from_own_top(self, upwards: list[int], caller: Credentials) -> list[int]:
+        """Skip directories while the next is the caller's, with the same quota, class and shard."""
+        for at, pair in enumerate(pairwise(upwards)):
+            below, above = [await self._attributes(one) for one in pair]
+            if below is None:
+                continue
+            if above is None or above.uid != caller.uid or self._kind(below) != self._kind(above):
+                return upwards[at:]
+        return upwards[-1:]
+
+    def _kind(self, row: Attributes) -> object:
+        return row.quota, row.storage_class, self._client.known_client(row.inode).shard
 
     async def _upwards(self, directory: int) -> list[int]:
         """Return the directory and those above it, also if it is gone. The root is the last."""
@@ -349,8 +364,8 @@ class Rescue:
             directory = 0 if directory == root else above
         return list(found | {root: None})
 
-    async def _name_of(self, inode: int, directory: int) -> bytes:
-        cookie, is_complete = 0, not (directory and self._known.knows_inodes)
+    async def _name_of(self, inode: int, directory: int, *, is_present: bool = False) -> bytes:
+        cookie, is_complete = 0, not (directory and (is_present or self._known.knows_inodes))
         with ignoring(Code.ERRNO):
             while not is_complete:
                 page = await self._client.read_directory(directory, cookie, _PAGE)
@@ -361,9 +376,10 @@ class Rescue:
                 is_complete = page.complete or not page.entries
         return b"inode-%d" % inode
 
-    async def _path(self, directory: int, name: bytes) -> str:
+    async def _path(self, directory: int, name: bytes, *, is_present: bool = False) -> str:
+        """`is_present`: the directory's number is that of today, and not from the journal."""
         upwards = await self._upwards(directory)
-        names = [await self._name_of(*pair) for pair in pairwise(upwards)]
+        names = [await self._name_of(*pair, is_present=is_present) for pair in pairwise(upwards)]
         return quoted(b"/".join((b"", *reversed(names), name)))
 
     async def _write_report(self, folder: _Folder) -> None:

@@ -9,6 +9,7 @@ other clients change it too, the leader carries out the operation.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -24,6 +25,7 @@ from dfs.client.rows.inode_numbers import Numbers
 from dfs.client.rows.leases import Leases
 from dfs.client.rows.quotas import QuotaReservations
 from dfs.client.rows.reader import RowReader
+from dfs.errors import os_failure
 from dfs.messages.common import Attributes, Done
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import (
@@ -166,6 +168,8 @@ class LocalChanges:
                 session.must_not_be_over()
             lacks_number = kind.creates and not (repeated or self._numbers.ready())
             if lacks_number or (kind.grows and self._leases.full):
+                if repeated:
+                    raise os_failure(errno.ENOSPC, "the masters' disks")
                 return None
             outcome = self._try(operation, kind, extents, repeated)
             if isinstance(outcome, Use):
@@ -186,7 +190,7 @@ class LocalChanges:
             asked = (one for one in wanted.values() if one.inode in missing or not self._has(one))
             fetched = await self._own(operation, tuple(asked))
             if fetched is not None:
-                if not isinstance(operation, OF_FILE):
+                if repeated or not isinstance(operation, OF_FILE):
                     self._raise_refusal(operation, self._spare(kind, repeated), kind, fetched)
                     self._note_denied(operation)
                 return None
