@@ -315,6 +315,8 @@ class Files:
         """Note that other clients may write: one may die before the file's version shows it."""
         history = self._history_of(inode)
         if history is not None:
+            if history.version is not None and not self.shared.leases.valid():
+                history.lapsed_version = history.version
             history.version, history.others_synced = None, False
 
     # -- for snapshots

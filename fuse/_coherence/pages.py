@@ -356,6 +356,7 @@ class Pages:
             try:
                 if not lease.is_owned:
                     await lease.own()
+                await lease.size()  # which notices that others have changed the file
             except Failure:
                 if not lease.is_broken:
                     raise

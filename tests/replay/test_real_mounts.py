@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
@@ -82,19 +82,21 @@ def test_a_pause_loses_no_file_no_transaction_and_no_descriptor(cluster):
 
 
 @pytest.mark.long(covered_by="test_replay.py")
-@pytest.mark.parametrize("loses_lock", [False, True])
-def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster, loses_lock):
+@pytest.mark.parametrize("has", ["ownership", "a lease", "a lock"])
+def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster, has):
     here, there = mounted(cluster, 2)
-    pid = first_mount(cluster)
-    with ExitStack() as stack:
-        for name in ("alone", "shared"):
-            (here / name).write_bytes(bytes(8192))
-            file = stack.enter_context((here / name).open("r+b"))
-            os.fsync(file.fileno())
-            stack.enter_context(mapped := mmap.mmap(file.fileno(), 0))
-            if loses_lock and name == "shared":
-                fcntl.flock(file, fcntl.LOCK_SH)
-            mapped[:4] = b"here"
+    pid, descriptors, mappings = first_mount(cluster), [], []
+    for name in ("alone", "shared"):
+        (there / name).write_bytes(bytes(8192))
+        descriptors.append(descriptor := os.open(here / name, os.O_RDWR))
+        if has != "a lease":
+            os.write(descriptor, b"\0")
+            os.fsync(descriptor)
+        if has == "a lock" and name == "shared":
+            fcntl.flock(descriptor, fcntl.LOCK_SH)
+        mappings.append(mmap.mmap(descriptor, 0, trackfd=False))
+        mappings[-1][:4] = b"here"
+    try:
         with paused(pid), (there / "shared").open("r+b") as other:
             fcntl.flock(other, fcntl.LOCK_EX)
             other.seek(4)
@@ -102,7 +104,13 @@ def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster, loses_lo
         (saved,) = until(lambda: list(there.glob("dfs-unsaved-*/shared")))
         until(lambda: saved.read_bytes().startswith(b"here"))
         with pytest.raises(OSError, match="Input/output error"):
-            os.fsync(file.fileno())
+            os.fsync(descriptors[1])
+        os.fsync(descriptors[0])
+    finally:
+        for mapping, descriptor in zip(mappings, descriptors, strict=True):
+            mapping.close()
+            with suppress(OSError):  # of the file whose lock is lost
+                os.close(descriptor)
     assert (there / "alone").read_bytes().startswith(b"here")
     assert (there / "shared").read_bytes().startswith(b"\0\0\0\0there")
 

@@ -179,8 +179,13 @@ class KnownFile:
             self._storage_class = row.storage_class
             if self._shared.disk_cache:
                 self._locations.invalidate()  # they say whether the class has a key
-        if self.history.version == row.data_version:
+        history = self.history
+        if history.lapsed_version is not None:
+            history.overtaken += history.lapsed_version != row.data_version
+            history.lapsed_version = None
+        if history.version == row.data_version:
             return True
+        history.overtaken += history.version is not None and not self._shared.leases.valid()
         self.history.others_synced = not row.size_bytes
         self._locations.committed_bytes = row.size_bytes
         self._invalidate_all()

@@ -85,5 +85,6 @@ class History:
     unsynced: Unsynced = field(default_factory=Unsynced)
     errors: WriteErrors = field(default_factory=WriteErrors)
     closed_at: float | None = None  # when a writer last closed it (monotonic)
+    lapsed_version: int | None = None  # the `version` when its lease ran out
     overtaken: int = 0  # see `FileLease.overtaken`
     listed_bytes: int = -1  # the size under which `Files` has listed it as closed without a sync
