@@ -206,8 +206,7 @@ class Leadership:
         self.upgrade.has_packs = lambda: self.packs.search.has_packs
         self._shards = ShardService(shared, self.sessions, self.leases)
         self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
-        self.chunkservers.on_heartbeat = self._heard
-        self.chunkservers.on_returned = self._returned
+        self.chunkservers.on_heartbeat, self.chunkservers.on_returned = self._heard, self._returned
         self.jobs = (
             self.feed.job,
             self.audit.job,

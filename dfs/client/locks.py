@@ -311,14 +311,11 @@ class FileLocking:
         def message() -> ChangeLocks:
             nonlocal session
             session = self._leases.session
-            if file.lost:
-                text = f"inode {file.inode}: its locks are lost with the session"
-                raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
+            _must_not_be_lost(file)
             self._number += 2
             file.number = self._number
             waiting = tuple(lock for lock in file.waiting if not waits or lock != wanted)
             now = self._env.clock.monotonic()
-            since = file.since.get(wanted, now) if wanted else now
             return ChangeLocks(
                 session=session.number,
                 inode=file.inode,
@@ -329,7 +326,7 @@ class FileLocking:
                 waits=waits,
                 asks=asks,
                 keeps=keeps,
-                waited_ms=int(1000 * (now - since)),
+                waited_ms=int(1000 * (now - file.since.get(wanted, now))) if wanted else 0,
             )
 
         def arrived(connection: Connection, answer: LocksChanged) -> None:
@@ -528,6 +525,12 @@ class FileLocking:
             self._files.move_to_end(oldest.inode)
             if oldest.kept and not oldest.held:
                 self._report_later(oldest, keeps=False)
+
+
+def _must_not_be_lost(file: _File) -> None:
+    if file.lost:
+        text = f"inode {file.inode}: its locks are lost with the session"
+        raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
 
 
 def _claimed(file: _File) -> FileLocks:

@@ -95,8 +95,7 @@ async def open_client(
         async with trio.open_nursery() as nursery:
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
-            shared.hard = hard
-            shared.sync = sync and not writes_behind
+            shared.hard, shared.sync = hard, sync and not writes_behind
             shared.kernel_caches = kernel_caches
             shared.sessions.root_inode = credential_volume(keyring.first) or ROOT_INODE
             shared.leader.waits_for_landings = hard

@@ -149,15 +149,18 @@ class Shared:
         self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
         self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
         self.write_batches.on_silent = self.servers.doubt
-        self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
-        self.credit = WriteCredit(self.dirty_budget)
-        sessions.on_credit = self.credit.renew
-        sessions.on_rate_limits = self._fit_buffers
-        self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
+        self._limit_writes(files)
         self.cache = ReadCache(limits.cache_bytes)
         self.buffers = BufferPool(min(rpc.buffer_pool_bytes, IDLE_BUFFERS * limits.packet_bytes))
         self.grid = Grid(limits.packet_bytes)
         self.disk_cache: DiskCache | None = self._made_disk_cache() if config.cache_dir else None
+
+    def _limit_writes(self, files: OpenFiles) -> None:
+        self.dirty_budget = ByteBudget(self.limits.dirty_bytes, files.send_all)
+        self.credit = WriteCredit(self.dirty_budget)
+        self.sessions.on_credit = self.credit.renew
+        self.sessions.on_rate_limits = self._fit_buffers
+        self.stalls = Stalls(self.env, lambda: self.dirty_budget.taken_bytes)
 
     def _connect_sharing(self, files: OpenFiles) -> None:
         turns, sizes = self.leases.turns, self.sizes

@@ -132,8 +132,6 @@ class MasterLimits:
     max_sessions: int = 10_000  # client sessions at a time
     lease_ttl_s: float = 5.0  # a client that was silent for this long has lost its leases
     contents_bytes: int = 4 << 30  # total contents of small files that the masters keep; 0: none
-    # With less free space than this on each disk, a mount's writes wait for the chunkservers.
-    credit_margin_bytes: int = 4 << 30
     contents_reserve_bytes: int = 256 << 20  # small files leave this much free on the leader's disk
     # New names are refused with less free space on the leader's disk; the log and removals need it.
     names_reserve_bytes: int = 128 << 20
@@ -252,6 +250,8 @@ class MasterLimits:
     disk_failure_percent: float = 2.0
     # For how long only changes are written after a large dump; 0: every dump is whole.
     dump_delay_max_s: float = 604_800.0
+    # With less free space than this on each disk, a mount's writes wait for the chunkservers.
+    credit_margin_bytes: int = 4 << 30
 
 
 @dataclass(frozen=True)

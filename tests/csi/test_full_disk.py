@@ -1,8 +1,9 @@
-"""A write that the cluster has refused is reported, also by the process that takes over."""
+"""A write that a full cluster has refused is no error of its file, and is not repeated later."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,11 +12,12 @@ import pytest
 
 from tests.csi.driver import NEEDS, Driver
 from tests.local.driver import Local
+from tests.waiting import until
 
 pytestmark = NEEDS
 
 
-def test_a_write_error_outlasts_the_process_that_has_seen_it(tmp_path: Path) -> None:
+def test_a_refused_write_stays_refused_for_the_next_process(tmp_path: Path) -> None:
     local = Local(tmp_path)
     (disk := local.root / "chunkserver-1").mkdir(parents=True)
     with ExitStack() as stack:
@@ -26,14 +28,13 @@ def test_a_write_error_outlasts_the_process_that_has_seen_it(tmp_path: Path) -> 
         stack.callback((driver := Driver(local, tmp_path / "node")).end)
         volume = driver.publish(driver.create("full"))
         subprocess.run(["dd", "if=/dev/zero", f"of={disk}/filler", "bs=1M"], check=False)
-        synced, other = ((volume / name).open("wb", 0) for name in ("synced", "other"))
-        for file in (other, synced):
-            file.write(b"x" * 500_000)
-        with pytest.raises(OSError, match="No space"):
-            os.fsync(synced.fileno())
-        synced.close()
-        driver.stop("mounts")
-        driver.start("mounts")
-        for call in (lambda: os.fsync(other.fileno()), other.close):
-            with pytest.raises(OSError, match=r"Input/output|No space"):
-                call()
+        until(lambda: shutil.disk_usage(volume).free < 500_000)
+        with (volume / "file").open("wb", 0) as file:
+            file.write(b"small")
+            with pytest.raises(OSError, match="No space"):
+                file.write(b"x" * 500_000)
+            (disk / "filler").unlink()
+            driver.stop("mounts")
+            driver.start("mounts")
+            os.fsync(file.fileno())
+        assert (volume / "file").read_bytes() == b"small"

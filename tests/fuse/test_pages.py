@@ -36,7 +36,8 @@ class Lease:
         self.granted.set()
 
     is_held = is_owned = property(lambda self: self.granted.is_set())
-    is_paused = False
+    is_paused = is_broken = False
+    overtaken = 0
 
     def recall(self):
         self.granted = trio.Event()

@@ -156,8 +156,8 @@ def test_a_process_that_cannot_start_is_told_with_its_last_words(local: Local) -
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        port = taken.getsockname()[1]
-        done = local("up", "--base-port", port, "--masters", 1, "--chunkservers", 1)
+        local.base_port = taken.getsockname()[1]
+        done = local("up", "--masters", 1, "--chunkservers", 1)
     assert done.returncode != 0
     last = done.stderr.splitlines()[-1]
     assert last.startswith("dfs: master-1 ended with exit code ")

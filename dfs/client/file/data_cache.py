@@ -44,7 +44,7 @@ class KnownFile:
         self.quota = attributes.quota  # against which the file counts, as far as is known
         self._invalidations = 0  # raised when data that was read may not be the file's any more
         self._clones = attributes.clones
-        self._storage_class = attributes.storage_class
+        self.storage_class = attributes.storage_class
         self.history = history
         self.lost: Failure | None = None
         self.successor: Self | None = None  # has its handles, since a mount's session has ended
@@ -130,7 +130,7 @@ class KnownFile:
         row = self._shared.leases.attributes(self.inode)
         if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
             return None
-        return row if row.storage_class == self._storage_class else None
+        return row if row.storage_class == self.storage_class else None
 
     async def _ask(self, wanted: Wanted) -> Attributes:
         """Ask the masters for the row. They keep an open inode as long as this session lives."""
@@ -175,8 +175,8 @@ class KnownFile:
         if self._clones != row.clones:
             self._clones = row.clones
             self._locations.invalidate()  # the chunks are shared now
-        if self._storage_class != row.storage_class:
-            self._storage_class = row.storage_class
+        if self.storage_class != row.storage_class:
+            self.storage_class = row.storage_class
             if self._shared.disk_cache:
                 self._locations.invalidate()  # they say whether the class has a key
         history = self.history

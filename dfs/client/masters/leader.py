@@ -109,7 +109,7 @@ class Leader:
 
     def backoff(self) -> Backoff:
         """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""
-        if self.is_patient:
+        if self.is_patient and self._answered_at > -math.inf:  # a mount that cannot begin says so
             return _PatientBackoff(self._env, self._rpc, self._limits.retry_for_s, self)
         return Backoff(self._env, self._rpc, self._limits.retry_for_s)
 

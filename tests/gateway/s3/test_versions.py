@@ -144,7 +144,8 @@ def test_a_locked_version_stays(site: Site, new_bucket: Callable[..., str], alic
     newer = alice.put_object(Bucket=bucket, Key="k", Body=b"newer")["VersionId"]
     assert read(alice, bucket, id_, "k") == b"x"
     file.write_bytes(b"the newer one has no lock")
-    alice.delete_object(Bucket=bucket, Key="k", VersionId=newer)
+    assert refused(alice.get_object, Bucket=bucket, Key="k", VersionId=newer)[0] == 404
+    alice.delete_object(Bucket=bucket, Key="k", VersionId="null")
     with pytest.raises(PermissionError):
         file.unlink()  # as the locked one is back
     alice.put_object_legal_hold(**about, LegalHold={"Status": "OFF"})
