@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+import re
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.mount
 
 MODULE = "tests.fuse.cluster_mount"
 NEW = os.O_CREAT | os.O_RDWR
-DISK_ERRORS = [errno.ENOSPC, errno.EIO]
+DISK_ERRORS = [errno.EIO]  # data for which there is no space waits
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +86,7 @@ def test_fsync_fails_once_and_then_the_file_can_be_used(
     assert path.read_bytes() == b"data"
 
 
-@pytest.mark.parametrize("number", DISK_ERRORS)
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EIO])
 def test_an_fsync_whose_sync_alone_fails(process: MountProcess, path: Path, number: int) -> None:
     """All data is on its replicas, but not durable."""
     path.write_bytes(b"data")
@@ -108,7 +109,7 @@ def test_close_fails(process: MountProcess, path: Path, number: int) -> None:
         wait_for_failure(process, before)  # closing does not wait for the data
 
 
-@pytest.mark.long_except("1-20480-28", "1025-20480-5", "2-4096-5")
+@pytest.mark.long_except("1-20480-5", "1025-20480-5", "2-4096-5")
 @pytest.mark.parametrize("number", DISK_ERRORS)
 @pytest.mark.parametrize("how", [os.O_SYNC, os.O_DSYNC, os.O_DSYNC | os.O_DIRECT])
 @pytest.mark.parametrize("access", [os.O_RDWR, os.O_WRONLY, os.O_WRONLY | os.O_APPEND])
@@ -160,6 +161,20 @@ def test_a_delayed_error_reaches_the_next_write_and_still_fsync_and_close(
         wait_for_failure(process, before)
 
 
+def test_accepted_data_waits_for_space(process: MountProcess, path: Path) -> None:
+    log, waiting = process.mountpoint.parent / "log", "No space|refused to order"
+    before = len(re.findall(waiting, log.read_text()))
+    with opened(path, NEW) as file:
+        break_disks(process, errno.ENOSPC)
+        try:
+            os.write(file, b"kept")
+            until(lambda: len(re.findall(waiting, log.read_text())) > before)
+        finally:
+            heal(process)
+        os.fsync(file)
+    assert newest_synced(process) == 4
+
+
 def wait_for_failure(process: MountProcess, before: int) -> None:
     """Until more writes have failed for good than before."""
     until(lambda: process.order("failed") != before)
@@ -171,7 +186,7 @@ def test_an_error_told_to_a_child_that_ends_is_still_told_to_its_parent(
     """The kernel flushes whenever somebody closes a duplicate of the descriptor, or just ends."""
     with opened(path, NEW) as file:
         before = process.order("failed")
-        break_disks(process, errno.ENOSPC)
+        break_disks(process, errno.EIO)
         os.write(file, b"lost")
         wait_for_failure(process, before)
         child = os.fork()
@@ -179,7 +194,7 @@ def test_an_error_told_to_a_child_that_ends_is_still_told_to_its_parent(
             os._exit(0)
         os.waitpid(child, 0)
         heal(process)
-        with refused(errno.ENOSPC):
+        with refused(errno.EIO):
             os.fsync(file)
 
 
@@ -299,8 +314,8 @@ def test_on_a_synchronous_mount_a_write_is_durable_when_it_returns(
             for n in (1, 2, 3):
                 os.write(file, b"data")
                 assert newest_synced(running) == 4 * n
-            break_disks(running, errno.ENOSPC)
-            with refused(errno.ENOSPC):
+            break_disks(running, errno.EIO)
+            with refused(errno.EIO):
                 os.write(file, b"lost")
             heal(running)
         config = tmp_path / "client.toml"
