@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -12,22 +11,14 @@ import trio
 from dfs import config as configuration
 from dfs.client.client import Client
 from dfs.client.replay.recovery import Recovery
-from dfs.config.key_file import Keyring, credential_masters, credential_volume
+from dfs.client.shards.credential_shard import for_credential
+from dfs.config.key_file import Keyring, credential_volume
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
-from dfs.namespace.shard_inodes import shard_of
 from dfs.rpc import Endpoint, Identity
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
-
-
-def _for_credential(config: configuration.Client, key: bytes) -> configuration.Client:
-    """A volume's credential is known only in its shard. Its file says where that is."""
-    masters, shard = credential_masters(key), shard_of(credential_volume(key))
-    if not masters or shard == config.shard:
-        return config
-    return dataclasses.replace(config, shard=shard, masters=masters)
 
 
 async def _begin(client: Client, given: configuration.Client, after_s: float | None) -> None:
@@ -88,7 +79,7 @@ async def open_client(
     `limits.close_timeout_s`, but their errors are only logged: close files before.
     """
     keyring = Keyring.load(config.key_file)
-    given, config = config, _for_credential(config, keyring.first)
+    given, config = config, for_credential(config, keyring.first)
     identity = Identity("client", 0, "", config.shard)
     endpoint = Endpoint(env, keyring, identity, config.rpc, config.encrypt, description)
     try:

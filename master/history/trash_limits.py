@@ -71,8 +71,6 @@ AT_ONCE = 256  # names that are purged together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
 SHORT_S = 60.0  # seconds for which space has to be low, unless a writer waits
-_LOOKED_AT = 32  # orphans, servers and deletions, for a writer without space
-_REPORTED_S = 3.0  # from a replica's deletion until its server has reported the space
 DELETED_S = 15.0  # until deleted replicas show as free space, after their grace
 _REPORTED_BEATS = 2  # heartbeats until a server has reported the space of deleted replicas
 
@@ -111,7 +109,6 @@ class TrashLimits:
         self._retention_ns = shared.retention_ns  # so a clock jump empties nothing
         self._low_since_ns = math.inf  # the chunkservers have been below the watermark since then
         self._asked_at = -math.inf  # when a writer has last found no space on them
-        self._deleted_until = -math.inf  # see `_awaits_deletions`
         self._space_until = self._names_until = -math.inf  # writers wait for space until then
         self._pending: list[_Pending] = []
         self._paused_until = -math.inf  # when an eviction of unknown size shows
@@ -150,22 +147,7 @@ class TrashLimits:
         return not self._disk_space.has_for_names() or free < FREE_LEAST * total
 
     def frees_space(self) -> bool:
-        """Whether full chunkservers get space soon. It is asked for a writer who has found none."""
-        return self._evicts_for_writers() or self._awaits_deletions()
-
-    def _awaits_deletions(self) -> bool:
-        """Whether chunks were given up past the trash, and their space may not show yet."""
-        tables, now_ns = self._tables, self._raft.clock.now_ns()
-        rows = (find_inode(tables, number) for number in queries.orphans(tables, _LOOKED_AT))
-        times = [row.ctime_ns for row in rows if row and row.extents]
-        for server in islice(self._chunkservers.alive(), _LOOKED_AT):
-            times += (at for _, at in queries.deletions(tables, server.id, _LOOKED_AT))
-        if any(0 <= now_ns - at < DELETED_S * 1e9 for at in times):
-            self._deleted_until = self._now() + _REPORTED_S
-        return self._now() < self._deleted_until
-
-    def _evicts_for_writers(self) -> bool:
-        """Whether the trash or snapshots give up space.
+        """Whether full chunkservers get space soon. It is asked for a writer who has found none.
 
         Nothing goes for a few full disks in a cluster with free space: the trash may be on other
         disks. While volumes write on, the writer may be a credential, which must not widen the

@@ -79,9 +79,9 @@ def test_copies_versions_and_uploads_get_the_key_that_they_ask_for(tmp_path):
 
         async with r.gateway() as s3:
             await s3.do("PUT", "/bucket?versioning", VERSIONED)
-            await s3.do("PUT", "/bucket?encryption", default_encryption("acme"))
-            derived = await s3.do("PUT", "/bucket/a", DATA)
+            derived = await s3.do("PUT", "/bucket/a", DATA, sse(""))
             await r.add()
+            await s3.do("PUT", "/bucket?encryption", default_encryption("acme"))
             assert DATA_KEY not in (await s3.do("HEAD", "/bucket/a")).headers
             first = await copy("/bucket/a", "/bucket/a")
             assert await copy("/bucket/a", "/bucket/shared") == first != ""
@@ -167,7 +167,7 @@ def test_an_id_moves_to_another_transit_key(tmp_path):
 def test_a_gateway_without_settings_says_so_and_an_idle_one_asks_nobody(tmp_path):
     async def scene(r: Rig) -> None:
         async with r.gateway() as s3:
-            await s3.do("PUT", "/bucket/a", b"data", sse())
+            await s3.do("PUT", "/bucket/a", b"data", sse(""))
             await r.clock.sleep(12)
             assert (r.service.requests, (await r.status()).gateway_keys) == ([], ())
             s3.parts.env.disk.unlink(str(tmp_path / "kms.toml"))

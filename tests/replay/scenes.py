@@ -623,20 +623,6 @@ async def accepted_data_waits_for_space(s):
 
 
 @scene()
-async def a_writer_waits_for_the_space_of_a_file_that_is_not_in_the_trash(s):
-    old, file = await s.file(b"old", LARGE + OTHER), await s.file(b"file")
-    s.fill_disks()
-    await s.clock.sleep(3.0)
-    await s.ann.set_attributes(ops.SetAttributes(old.inode, ANN, size_bytes=0))
-    await s.ann.commit()
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(file.write, 0, LARGE)
-        await s.clock.sleep(4.0)
-        s.empty_disks()  # a full disk needs more than this file to take a chunk again
-    await s.expect({b"old": b"", b"file": LARGE})
-
-
-@scene()
 async def a_writer_waits_only_so_long_for_the_trash(s):
     file = await s.file(b"file")
     s.fill_disks()

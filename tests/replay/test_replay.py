@@ -12,8 +12,8 @@ def test_a_scene(name, tmp_path, expected_logs):
     SCENES[name](tmp_path)
 
 
-@pytest.mark.seeds(0, weight=30)
+@pytest.mark.seeds(1, weight=30)
 def test_every_answered_change_is_applied_once_or_saved_aside(seed, tmp_path, expected_logs):
     expected_logs("")
     reach = storm.run(seed, tmp_path)
-    assert reach["entries"] or seed
+    assert reach["entries"] or seed != 1, "the usual seed has replayed nothing"

@@ -59,7 +59,9 @@ def test_only_a_terminal_is_asked(monkeypatch):
         trio.run(partial(warn_and_ask, warnings, "Go on?", yes=yes))
 
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    ask("loss")
+    with pytest.raises(Failure, match="add --yes"):
+        ask("loss")
+    ask("loss", yes=True)
     keyboard, terminal = pty.openpty()
     with open(keyboard, "wb"), open(terminal) as stdin:
         monkeypatch.setattr("sys.stdin", stdin)

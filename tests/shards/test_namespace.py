@@ -44,7 +44,7 @@ def test_the_numbers_of_shards_and_their_pins_do_not_meet():
 def test_the_router_has_thought_of_each_call_of_a_client():
     """A new method of `Client` has to be routed, or to be listed here as one that needs nothing."""
     of_shard_0 = {"act_for", "now_ns", "known", "inspect", "rights", "root_inode", "session"}
-    of_single_clients = {"start", "stop", "take_after", "stored_link"}
+    of_single_clients = {"start", "stop", "take_after", "stored_link", "stand_in_for", "repeat"}
     public = {name for name in vars(Client) if not name.startswith("_")}
     assert public - set(vars(Router)) == of_shard_0 | of_single_clients | {"shard", "env", "level"}
 

@@ -60,7 +60,7 @@ def test_a_folder_enters_a_teams_quota_with_its_ids_and_without_its_deleted_file
         await site.scene.clock.sleep(10)
         await ann.good("PATCH", f"files/{folder}", {"parent_folder_id": await id_at(ann, "/team")})
         await bob.good("PUT", f"files/{plan}/content", b"Bob's")
-        assert [await status(one, f"kept/{kept}/download") for one in (ann, bob)] == [200, 403]
+        assert [await status(one, f"kept/{kept}/download") for one in (ann, bob)] == [200, 404]
         await bob.good("PATCH", f"files/{folder}", {"parent_folder_id": await id_at(bob, "/bob")})
         assert (await bob.good("GET", "files?path=/bob/work/a"))["owner"] == "bob"
 

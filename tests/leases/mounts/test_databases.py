@@ -123,7 +123,7 @@ def test_lmdb_with_its_own_mutexes_is_open_on_one_mount_at_a_time(sides, commits
         assert commit(later) == commits + 1
 
 
-@pytest.mark.long(covered_by="test_only_a_holders_last_unlock_waits_for_a_commit")
+@pytest.mark.long(covered_by="simulation/kernel/test_mappings.py")
 def test_a_mount_that_stands_still_has_lost_no_commit(sides):
     here, there = (side / "db" for side in sides)
     create(here, "delete")
