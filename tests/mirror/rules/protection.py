@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable
 from typing import Any
 
@@ -180,7 +179,7 @@ async def m7_snapshots_go_early_and_marks_only_for_a_writer(sites: Sites) -> Non
         await sites.clock.sleep(4 * trash_limits.LOOK_S)
         assert sites.a.snapshot_names() == [fallback, marked]
         assert records.marks(sites.a.tables) == marks
-        with ignoring(errno.ENOSPC):  # giving up both takes longer than one writer waits (J18)
+        with ignoring(Code.DISK):  # giving up both takes longer than one writer waits (J18)
             await write(client, b"first", content(2, MIB // 2))
         await write(client, b"new", content(2, MIB // 2))
         assert not records.marks(sites.a.tables)
