@@ -48,6 +48,7 @@ FREEING_S = 25.0  # for so long a writer waits for that (J18)
 OTHER_SHARD = "other shard"  # as `detail`: the peer belongs to another shard or region
 IS_JUNCTION = "junction"  # as `detail`: the name leads to a volume of another shard
 NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have that snapshot of it
+SAVED_ASIDE = "saved aside"  # as `detail`: a replay has left out a change (J14)
 INSUFFICIENT = "insufficient"  # as `detail`: the role of the credential does not allow it
 KEY_WITHHELD = "key withheld"  # as `detail`: the data is sound, but its key cannot be unwrapped
 

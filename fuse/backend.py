@@ -7,7 +7,7 @@ which the handlers are tested without a cluster. Every method may raise `dfs.err
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any, Protocol, TypeVar
 
 import trio
@@ -31,6 +31,11 @@ class BackendFile(Protocol):
 
     @property
     def inode(self) -> int: ...
+
+    @property
+    def caller(self) -> Credentials:
+        """Who has opened it."""
+        ...
 
     @property
     def attributes(self) -> Attributes:
@@ -137,6 +142,9 @@ class Locking(Protocol):
 
     up_to_date: Callable[[], Awaitable[None]]
     publish: Callable[[], Awaitable[None]] | None
+    admit: Callable[[Credentials], None] | None
+
+    def forfeited(self) -> Collection[tuple[int, LockKind, int]]: ...
 
     def held(self, inode: int) -> tuple[Lock, ...]: ...
 

@@ -10,7 +10,9 @@ Whoever gets a lock sees all that was changed under an exclusive one before. The
 which files a lock guards, so it writes all mappings back and commits everything. That is due when
 another mount may get the lock (`dfs.client.locks`). But a mount that stands still loses its locks
 without being asked. So a holder's last unlock of a file waits for a commit in any case. A holder
-that still has a lock learns of such a loss, because its descriptors fail.
+that still has a lock learns of such a loss, because its descriptors fail. If the lock was
+exclusive, its *job* can change nothing until it releases it. That is its user's part of its process
+group, since a script's lock guards what the script's commands do.
 """
 
 from __future__ import annotations
@@ -21,13 +23,16 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any
 
-from dfs.errors import Failure, os_failure
+from dfs.errors import Code, Failure, os_failure
+from dfs.messages.common import Credentials
 from dfs.messages.locks import ENDLESS, Lock, LockKind
 from fuse import shared_mutexes
 from fuse._coherence.files import CachedFiles
 from fuse.backend import Backend
 from fuse.calls import pid_of_caller
 from fuse.handles import Handles
+from fuse.killed_callers import Waiting
+from fuse.processes import process_group_of
 
 log = logging.getLogger(__name__)
 
@@ -37,17 +42,20 @@ Holder = tuple[LockKind, int]
 class MountLocks:
     """The locks that programs of one mount hold, by file handles."""
 
-    def __init__(self, backend: Backend, handles: Handles, files: CachedFiles) -> None:
+    def __init__(
+        self, backend: Backend, handles: Handles, files: CachedFiles, waiting: Waiting
+    ) -> None:
         self._backend, self._handles, self._files = backend, handles, files
         self._locking = backend.locking
-        self._locking.publish = self._publish
+        self._locking.publish, self._waiting = self._publish, waiting
         # handle -> the holders that have taken locks through it
         self._holders: dict[int, set[Holder]] = {}
         # (inode, holder) -> the handle through which it last took a lock. Before an older handle is
         # released, the kernel may use a holder's number again, and a process may open the file
         # again.
         self._last: dict[tuple[int, Holder], int] = {}
-        self._writers: set[tuple[int, Holder]] = set()  # those that have had an exclusive lock
+        # Those that have had an exclusive lock -> their process group
+        self._writers: dict[tuple[int, Holder], int] = {}
         self._joining: list[tuple[int, Lock]] = []  # see `_join`
 
     def handles_of(self, inode: int, holders: Iterable[Holder]) -> list[int]:
@@ -59,8 +67,20 @@ class MountLocks:
         holder = lock.kind, lock.owner
         self._holders.setdefault(handle, set()).add(holder)
         self._last[inode, holder] = handle
-        if lock.exclusive:
-            self._writers.add((inode, holder))
+        if lock.exclusive and (inode, holder) not in self._writers:
+            self._writers[inode, holder] = process_group_of(lock.pid)
+            if self._locking.admit is None:
+                self._locking.admit = self._admit
+
+    def _admit(self, caller: Credentials) -> None:
+        """Raise EIO if this task works for a job that has lost an exclusive lock (J12)."""
+        for inode, kind, owner in self._locking.forfeited():
+            key, request = (inode, (kind, owner)), self._waiting.current()
+            if request is None or self._writers.get(key) != process_group_of(request[0]):
+                continue
+            if self._handles.get(self._last[key]).file.caller.uid == caller.uid:
+                text = f"this program has lost its lock of inode {inode}, and has to release it"
+                raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
 
     # -- requests that `fuse.calls` passes on
 
@@ -130,6 +150,11 @@ class MountLocks:
         if handle not in self._holders:  # the file was closed meanwhile, and its locks have ended
             await self._drop(inode, [(lock.kind, lock.owner)])
             raise os_failure(errno.EBADF, f"inode {inode} was closed while a lock was waited for")
+        try:  # a replay may have left the file out, and its name may lead to another's
+            self._handles.get(handle).file.must_be_usable()
+        except Failure:
+            await self._drop(inode, [(lock.kind, lock.owner)])
+            raise
 
     async def _join(self, inode: int, handle: int, lock: Lock, *, waits: bool) -> None:
         """Take the lock, unless it would make this the second machine: `fuse.shared_mutexes`."""
@@ -185,7 +210,7 @@ class MountLocks:
             return False
         if any((one.kind, one.owner) == holder for one in self._locking.held(inode)):
             return False
-        self._writers.remove((inode, holder))
+        del self._writers[inode, holder]
         return True
 
     async def _commit(self) -> None:
@@ -228,7 +253,7 @@ class MountLocks:
         own = [holder for holder in sorted(holders) if self._last.get((inode, holder)) == handle]
         for holder in own:
             del self._last[inode, holder]
-            self._writers.discard((inode, holder))
+            self._writers.pop((inode, holder), None)
         await self._drop(inode, own)
 
     async def _drop(self, inode: int, holders: Iterable[Holder]) -> None:

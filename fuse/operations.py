@@ -132,7 +132,8 @@ class Operations(pyfuse3.Operations):
         self.handles, self.pages = self._handles, self._pages  # for lanes
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends
-        self.locks = MountLocks(backend, self._handles, self._files)
+        self.waiting = Waiting()
+        self.locks = MountLocks(backend, self._handles, self._files, self.waiting)
         self._credentials = SetIdCredentials(backend)
         self.space = MountSpace(backend, self._handles, kernel_cache, self._credentials, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
@@ -145,7 +146,6 @@ class Operations(pyfuse3.Operations):
         self._next_directory = 1
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
-        self.waiting = Waiting()
         kernel_cache.restarts.request = self.waiting.current
         self._nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
         self.writes = Writes(

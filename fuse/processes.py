@@ -75,6 +75,14 @@ def process_of(thread: int) -> int:
     return int(_field(status, "Tgid")) if _field(status, "VmSize") else 0
 
 
+def process_group_of(thread: int) -> int:
+    """The thread's process group; 0 if it cannot be seen."""
+    try:
+        return os.getpgid(thread) if thread > 0 else 0
+    except OSError:
+        return 0
+
+
 def own_identity() -> Identity:
     """The identity of this process.
 

@@ -28,7 +28,6 @@ from dfs.client.masters.session import (
     Steps,
     cut_off,
     expired,
-    ignoring_undone,
 )
 from dfs.client.rights import ClientRights
 from dfs.client.rows._expiry import invalidate_on_expiry
@@ -186,7 +185,7 @@ class Client(Files):
         shared.leases.held.most_bytes = other.leases.held.most_bytes
         shared.leases.held.most_shown = other.leases.held.most_shown
         self.locking.up_to_date = first.locking.up_to_date
-        self.locking.publish = first.locking.publish
+        self.locking.publish, self.locking.admit = first.locking.publish, first.locking.admit
         self.loss_level, self.use.counts = first.loss_level, first.use.counts
         shared.meter.operations = other.meter.operations
         if shared.disk_cache and (cache := other.disk_cache):
@@ -427,12 +426,8 @@ class Client(Files):
             if session.are_lost(self.shard, self.shared.meter):
                 raise expired()
             session = self.shared.sessions.current
-        if session is None and self.shared.recovery and type(operation) in (Rename, MakeLink):
-            # Its file was written out in this session, and may be set aside before the next.
-            while True:
-                await self.shared.until_recovered()
-                with ignoring_undone():
-                    return await self._perform(operation, self.shared.sessions.current)
+        if session is None and self.shared.recovery:
+            return await self.shared.recovery.carry_out(self._perform, operation)
         return await self._perform(operation, session)
 
     async def _perform(self, operation: Operation, session: ClientSession | None) -> Answer:
@@ -567,7 +562,8 @@ class Client(Files):
 
     async def set_attributes(self, operation: SetAttributes) -> Attributes:
         """chmod, chown, utimens and truncate, in order with this client's buffered writes."""
-        answer = await self._set_attributes(operation)
+        change, mount = self._set_attributes, self.shared.recovery
+        answer = await (mount.carry_out(change, operation) if mount else change(operation, None))
         if operation.size_bytes is None or not self.shared.sizes.is_followed(answer.inode):
             return answer
         await self.shared.sizes.announce(answer.inode, answer.size_bytes, truncated=True)
@@ -575,17 +571,19 @@ class Client(Files):
             return self._shown(await self.shared.rows.attributes(answer.inode))
         return answer
 
-    async def _set_attributes(self, operation: SetAttributes) -> Attributes:
+    async def _set_attributes(
+        self, operation: SetAttributes, session: ClientSession | None
+    ) -> Attributes:
         read_only.check_inode(operation.inode)
         file = self._files.get(operation.inode)
         if file is not None:
             changed = await file.lasting(FileState.set_attributes, operation)
             return await self._answer(self._shown(changed))
         if operation.size_bytes is None:
-            done = await self._perform_here(operation)
+            done = await self._perform_here(operation, session)
             if isinstance(done, Attributes):
                 return await self._answer(done)
-        change = partial(self.shared.sessions.set_attributes, operation)
+        change = partial(self.shared.sessions.set_attributes, operation, session=session)
         answer = await self.shared.quotas.patiently(change)
         if operation.size_bytes is not None:
             locations = ChunkLocations(self.shared, answer.inode, answer.size_bytes)
@@ -614,6 +612,9 @@ class Client(Files):
                 row = await self.shared.rows.attributes(inode)
         if session.is_over:  # the handle is lost with it
             return await self.open_file(inode, caller, write=write)
+        if write and self.locking.admit:
+            with self._closing_after_failure(session, inode):
+                self.locking.admit(caller)
         return self._opened(row, caller, write=write)
 
     @contextmanager
@@ -632,7 +633,11 @@ class Client(Files):
         """
         read_only.check_inode(operation.parent)
         await self._until_few_leave()
-        answer: object = await self._perform_here(operation)
+        create, mount = self._create_file, self.shared.recovery
+        return await (mount.carry_out(create, operation) if mount else create(operation, None))
+
+    async def _create_file(self, operation: Create, session: ClientSession | None) -> OpenFile:
+        answer: object = await self._perform_here(operation, session)
         if isinstance(answer, Attributes):
             session = self.shared.sessions.current
             session.opens.add(answer.inode)
@@ -643,14 +648,16 @@ class Client(Files):
             if session.is_over:  # the handle is lost with it
                 return await self.open_file(answer.inode, operation.caller, write=True)
         else:
-            perform = partial(self.shared.sessions.perform, operation, keep_open=True)
+            perform = partial(
+                self.shared.sessions.perform, operation, keep_open=True, session=session
+            )
             answer = await self.shared.quotas.patiently(perform)
             assert isinstance(answer, Attributes)
             row = self._newest(answer)
         created = operation.exclusive and row is answer
         created &= not self.shared.sync  # others may have written to it before it was committed
         file = self._opened(row, operation.caller, write=True, created=created)
-        self._files[row.inode].directory = operation.parent
+        self._files[row.inode].place = operation.parent, operation.name
         return file
 
     # -- what the command line shows

@@ -33,7 +33,7 @@ from dfs.client.prefetch.first_read import FirstRead
 from dfs.client.prefetch.prefetcher import Prefetcher
 from dfs.client.replay.journal import Change, Journal, Versions
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure
+from dfs.errors import SAVED_ASIDE, Code, Failure
 from dfs.messages._rewind import FindWriters, Writers
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
@@ -263,10 +263,20 @@ class Files:
             for _ in range(file.handles):
                 self.shared.sessions.current.opens.remove(inode)
 
-    def note_overtaken(self, inode: int) -> None:
-        """Others have changed the open file while this mount was cut off."""
-        if (file := self._files.get(inode)) is not None:
-            file.history.overtaken += 1
+    def expected_versions(self) -> dict[int, int]:
+        """The versions that the files which are open for writing have, as far as is known here."""
+        found = {}
+        for inode in filter(self.writers_of, self._files):
+            row, history = self.shared.leases.held.record(inode), self._files[inode].history
+            known = history.lapsed_version, row.data_version if row else history.version
+            if versions := [version for version in known if version is not None]:
+                found[inode] = versions[0]
+        return found
+
+    def expect_version(self, inode: int, version: int) -> None:
+        """An open file has this version after a replay, unless others have changed it."""
+        history = self._files[inode].history
+        history.version, history.lapsed_version = None, version
 
     def note_error(self, inode: int, failure: Failure) -> None:
         """Have the inode's next sync fail."""
@@ -315,8 +325,8 @@ class Files:
         """Note that other clients may write: one may die before the file's version shows it."""
         history = self._history_of(inode)
         if history is not None:
-            if history.version is not None and not self.shared.leases.valid():
-                history.lapsed_version = history.version
+            if not self.shared.leases.valid():
+                history.note_lapse()
             history.version, history.others_synced = None, False
 
     # -- for snapshots
@@ -410,7 +420,12 @@ class Files:
             session, errors = self.shared.sessions.current, await self.sync_written()
             if errors:
                 await self._until_rescued(self.shared.limits.retry_for_s)
-                raise next(iter(errors.values()))
+                recovery = self.shared.recovery
+                for failure in errors.values():
+                    if failure.detail != SAVED_ASIDE or not (
+                        recovery and await recovery.is_settled()
+                    ):
+                        raise failure
 
     async def _until_rescued(self, patience_s: float) -> None:
         if self.shared.recovery is not None:
@@ -519,6 +534,6 @@ class Files:
         known = [file.history for file in self._files.values()]
         for history in (*known, *self._remembered.values(), self._evicted):
             errors = history.errors
-            if errors.raised < errors.losses:
+            if errors.raised < errors.losses and errors.newest().detail != SAVED_ASIDE:
                 text = errors.newest().message
                 log.log(self.loss_level, "%s: data was lost: %s", self.shared.env.name, text)

@@ -15,7 +15,7 @@ import errno
 import logging
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Container, Iterator
+from collections.abc import Awaitable, Callable, Collection, Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,7 +29,7 @@ from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure, os_failure
-from dfs.messages.common import Done
+from dfs.messages.common import Credentials, Done
 from dfs.messages.locks import (
     ENDLESS,
     ChangeLocks,
@@ -52,6 +52,7 @@ from dfs.runtime.shielding import run_shielded
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+Holding = tuple[int, LockKind, int]  # an inode, and the kind and owner of locks in it
 
 
 @dataclass(slots=True, eq=False)
@@ -98,6 +99,9 @@ class FileLocking:
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         # Returns when all that programs have changed so far is committed, in all shards.
         self.publish: Callable[[], Awaitable[None]] | None = None
+        # Raises Failure if that user's present call must change nothing: see `forfeited`.
+        self.admit: Callable[[Credentials], None] | None = None
+        self._forfeited: dict[Holding, None] = {}
         self._spare = 0  # how many more locks there may be before they are counted again
         self._number = 0
         self._looked_at = env.clock.monotonic()  # for idle files
@@ -241,6 +245,8 @@ class FileLocking:
         Programs here can take them at once. The function that is returned waits until other clients
         can, too.
         """
+        if self._forfeited:
+            self._forfeited.pop((inode, kind, owner), None)
         file = self._files.get(inode)
         if file is None:
             return None
@@ -489,7 +495,15 @@ class FileLocking:
     def keep_only(self, inodes: Container[int]) -> None:
         """All locks that programs hold in other files are lost."""
         locked = (at for at, file in self._files.items() if file.held or file.claim)
-        self._forfeit([at for at in locked if at not in inodes])
+        lost = [at for at in locked if at not in inodes]
+        for at in lost:
+            exclusive = (one for one in self._files[at].held if one.exclusive)
+            self._forfeited |= {(at, one.kind, one.owner): None for one in exclusive}
+        self._forfeit(lost)
+
+    def forfeited(self) -> Collection[Holding]:
+        """Who has lost an exclusive lock with a mount's session, and has not released it yet."""
+        return self._forfeited
 
     def _forfeit(self, inodes: list[int]) -> None:
         for file in map(self._files.pop, inodes):

@@ -27,6 +27,7 @@ from dfs.client.file.credit import WriteCredit
 from dfs.client.file.read_cache import ReadCache
 from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
+from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.client.meter import ClientMeter
 from dfs.client.replay.journal import Origin, Write
@@ -40,6 +41,7 @@ from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
 from dfs.lru import LruCache
 from dfs.messages.metadata import Replica
+from dfs.messages.operations import Operation
 from dfs.rpc import Endpoint, Pool
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.retry import Backoff, retry
@@ -73,6 +75,10 @@ class Replays(Protocol):
     # Gets the client of a replay. Returns why nothing may be applied, or "".
     objection: Callable[[Any], Awaitable[str]] | None
 
+    async def carry_out[O: Operation, A](
+        self, attempt: Callable[[O, ClientSession], Awaitable[A]], operation: O
+    ) -> A: ...
+    async def is_settled(self) -> bool: ...
     def unsaved(self) -> int: ...
     def save_aside(self, write: Write, origin: Origin) -> None: ...
     async def until_rescued(self) -> None: ...

@@ -448,6 +448,9 @@ class SetClass(Message, tag=40):
     where the next operation has to go on.
 
     The file loses its home class, so it stays. From level 16 on, root may name a `home_class`.
+
+    A credential may only give a class with a key to an empty file, and has to name an inode that
+    has this class: `like`. So a mount's rescued copy of a file gets the file's key.
     """
 
     inode: int
@@ -455,6 +458,7 @@ class SetClass(Message, tag=40):
     caller: Credentials
     first_index: int = 0
     home_class: int | None = None
+    like: int = 0
 
 
 class MakeJunction(Message, tag=1510):

@@ -104,7 +104,8 @@ def check_writable(credential: Credential) -> None:
 def check_operation(credential: Credential, operation: Operation) -> None:
     """Raise EROFS or EPERM for an operation that the credential allows on no inode."""
     check_writable(credential)
-    if isinstance(operation, (SetQuota, InheritQuota, ChargeDirectory, SetClass)):
+    chooses_class = isinstance(operation, SetClass) and not operation.like
+    if chooses_class or isinstance(operation, (SetQuota, InheritQuota, ChargeDirectory)):
         raise insufficient(credential, "change quotas or storage classes")
     if isinstance(operation, SetBirthTimes):
         raise insufficient(credential, "change birth times")

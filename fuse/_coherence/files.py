@@ -46,6 +46,7 @@ class CachedFile:
         "_changed",
         "_drops",
         "_is_checking",
+        "_lapsed",
         "_sizes",
         "_yielding",
         "cached_writers",
@@ -87,6 +88,7 @@ class CachedFile:
         self.rights = KernelRights(opened.attributes, is_shared=not self.lease.is_held)
         self.doubts = 0  # chances that others had to truncate it, since `check_size`
         self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
+        self._lapsed: list[int] = []  # `lease.overtaken` at each lapse whose drop is in progress
         # Since the last write here, so the kernel may place the next append by an old size.
         self.has_changed_hands = False
         self.is_ahead = False  # the kernel has placed an append behind the true end
@@ -102,6 +104,23 @@ class CachedFile:
         if self.mappings and self.mappings.is_stored_into and not self.lease.is_owned:
             return False
         return self.pages.is_open and not self.doubts
+
+    @property
+    def has_lapsed_pages(self) -> bool:
+        return bool(self._lapsed)
+
+    @property
+    def overtaken(self) -> int:
+        """What `lease.overtaken` was when the kernel got the pages that it may write back now."""
+        return self._lapsed[0] if self._lapsed else self.lease.overtaken
+
+    def note_lapse(self) -> None:
+        """The lease has run out. Until `end_lapse`, the kernel may have pages from before."""
+        self.lapses += 1
+        self._lapsed.append(self.lease.overtaken)
+
+    def end_lapse(self) -> None:
+        del self._lapsed[0]
 
     def note_filled(self, pages: Range) -> None:
         """The kernel gets these pages in this step, or from a lane."""
@@ -397,7 +416,7 @@ class CachedFiles:
         else:
             self.note_changed(inode)
 
-    def _begin_drop(self, file: CachedFile) -> trio.Event:
+    def _begin_drop(self, file: CachedFile, *, is_lapse: bool = False) -> trio.Event:
         """No fill in progress is answered as it is. The event is set when the pages are gone."""
         done = trio.Event()
 
@@ -405,9 +424,13 @@ class CachedFiles:
             try:
                 await file.drop_all()
             finally:
+                if is_lapse:
+                    file.end_lapse()
                 file.pages.reopen()
                 done.set()
 
+        if is_lapse:
+            file.note_lapse()
         file.pages.close()
         if file.mappings:
             file.mappings.note_dropping()
@@ -427,8 +450,7 @@ class CachedFiles:
         """Begin to drop the pages of all these files."""
         for file in self._files.values():
             if chosen(file.inode):
-                file.lapses += 1
-                self._begin_drop(file)
+                self._begin_drop(file, is_lapse=True)
 
 
 def files_for(queue: Invalidation) -> CachedFiles:

@@ -344,7 +344,7 @@ class Pages:
     ) -> None:
         """Write pages that were changed through a mapping. Raises FUSEError."""
         file, lease = self.files.of(handle), lease_of(handle.file)
-        overtaken = lease.overtaken
+        overtaken, is_late = file.overtaken, file.has_lapsed_pages
 
         async def read_base(start: int, length_bytes: int) -> bytes | None:
             with suppress(Failure):  # then the whole pages are written
@@ -377,5 +377,5 @@ class Pages:
 
         if file.mappings:
             file.mappings.note_written_back()
-        is_only_leased = lease.is_held and not lease.is_owned
+        is_only_leased = lease.is_held and not (lease.is_owned or is_late)
         await file.write_backs.add(offset, data, write_back, read_base if is_only_leased else None)

@@ -175,7 +175,7 @@ class JournaledFile:
         self.inode, self.attributes, self.unchanged = file.inode, file.attributes, file.unchanged
         self.must_be_usable, self.seek = file.must_be_usable, file.seek
         self.read, self.read_at_once = file.read, file.read_at_once
-        self.settled, self.lease = file.settled, file.lease
+        self.settled, self.lease, self.caller = file.settled, file.lease, file.caller
         self.leave, self.flush = file.leave, file.flush
         journal.open.setdefault(self.inode, []).append(file)
         # By request, the data of an append, and who is told where it will go, and then DONE.

@@ -51,6 +51,7 @@ from fuse.calls import how_written, inode_of_request, this_request, writes_back
 from fuse.directories import Directory
 from fuse.errors import handler, refusal
 from fuse.handles import Handles
+from fuse.killed_callers import Waiting
 from fuse.locks import Holder, MountLocks
 from fuse.operations import C, Ctx, Operations
 from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
@@ -69,8 +70,10 @@ class HeldLocks(NamedTuple):
 
 
 class _RecordedLocks(MountLocks):
-    def __init__(self, client: Client, handles: Handles, files: CachedFiles, facts: Facts) -> None:
-        super().__init__(client, handles, files)
+    def __init__(
+        self, client: Client, handles: Handles, files: CachedFiles, waiting: Waiting, facts: Facts
+    ) -> None:
+        super().__init__(client, handles, files, waiting)
         self._held, self._facts = client.locking.held, facts
 
     def flock(self, inode: int, *arguments: int) -> Coroutine[Any, Any, None] | None:
@@ -108,7 +111,7 @@ class ResumableOperations(Operations):
     ) -> None:
         super().__init__(client, *arguments, **how)
         self._client, self._journal, self._facts = client, journal, facts
-        self.locks = _RecordedLocks(client, self._handles, self.pages.files, facts)
+        self.locks = _RecordedLocks(client, self._handles, self.pages.files, self.waiting, facts)
         self._handles.continue_from(time.monotonic_ns())
         self._next_directory = time.monotonic_ns()
         self._valid_ns = facts.get(int, *VALID) or 0

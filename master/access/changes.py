@@ -9,6 +9,7 @@ and `holdings` restrict.
 from __future__ import annotations
 
 import errno
+import stat
 from typing import Any
 
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from dfs.messages import operations as ops
 from dfs.messages.metadata import MoveAway, Numbered, SubmitDone
 from dfs.namespace import extents, rights
 from dfs.namespace.refusals import refusal
+from dfs.namespace.storage_classes import key_of
 from dfs.rpc import Handler, Request
 from master.access import fields
 from master.access.scope import Scope
@@ -28,7 +30,7 @@ from master.state import queries, reservations
 
 CLOCK_ERROR_NS = 86_400 * 10**9  # a client follows the leader's clock, which may be set meanwhile
 # Only the gate finds out what else these change or read.
-_NEVER_ANSWERED = (ops.CloneChunks, ops.ReplaceChunk, ops.DropReplicas, ops.TakeRoom)
+_NEVER_ANSWERED = (ops.CloneChunks, ops.ReplaceChunk, ops.DropReplicas, ops.TakeRoom, ops.SetClass)
 
 
 class ChangeRules:
@@ -84,6 +86,8 @@ class ChangeRules:
         for inode in inodes:
             if not self._leases.owns(session, inode) and not scope.is_uncommitted(session, inode):
                 scope.require(inode)
+        if isinstance(operation, ops.SetClass):
+            _check_class(scope, operation)
 
     def _check_space(self, scope: Scope, operation: ops.Operation) -> None:
         if isinstance(operation, ops.AllocateChunks):
@@ -151,3 +155,12 @@ class ChangeRules:
             raise refusal(errno.ENOENT, f"chunk {message.handle:x}")
         self._space.check_eviction()
         return handler(request)
+
+
+def _check_class(scope: Scope, operation: ops.SetClass) -> None:
+    """An empty file may get a key that the volume has already. Nothing loses its key."""
+    file, model = scope.require(operation.inode), scope.require(operation.like)
+    is_new = stat.S_ISREG(file.mode) and not file.size_bytes
+    has_key = model.storage_class == operation.storage_class and key_of(model.storage_class)
+    if not (is_new and has_key) or key_of(file.storage_class):
+        raise rights.insufficient(scope.credential, "change storage classes")

@@ -110,6 +110,9 @@ _classify(
 )
 _classify(ops.SetXattr, **_FILE, name=bytes, value=bytes, flags=SMALL, expects=bytes | None)
 _classify(ops.RemoveXattr, **_FILE, name=bytes)
+_classify(
+    ops.SetClass, **_FILE, storage_class=SMALL, first_index=_up_to(0), home_class=None, like=INODE
+)
 _classify(ops.SetContents, **_FILE, **_CONTENTS, size_bytes=NUMBER, writes=_up_to(1 << 24))
 _classify(
     ops.CommitWrite,

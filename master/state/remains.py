@@ -40,7 +40,7 @@ INODES_MAX = 8192  # open files of one session, and locked ones
 NOTED_FILES_MAX = 1024  # for a session whose locks are unknown
 NOTED_LOCKS_MAX = 16  # of one file; more count as all of its locks
 ANSWERS_MAX = 40_000  # more than a client leaves unconfirmed
-# What an inherited reservation may add to a quota that is full by now: more than a journal has.
+# By how much all inherited reservations together may exceed a quota, unless it is smaller itself.
 FILES_MAX, BYTES_MAX = 1 << 14, 1 << 30
 
 
@@ -137,8 +137,8 @@ def inheritance(tables: Readable, session: int) -> Inheritance | None:
 
 
 def era_of(tables: Tables) -> int:
-    """Changes when the cluster becomes a mirror or is promoted: inode numbers mean others then."""
-    return 2 * mirror.site_of(tables).promotions + mirror.is_mirror(tables)
+    """Changes when the cluster becomes a mirror or is promoted: its locks and files are others'."""
+    return 2 * mirror.site_of(tables).epoch + mirror.is_mirror(tables)
 
 
 def rooms_of(tables: Readable, session: int) -> tuple[tuple[int, int, int], ...]:
@@ -218,7 +218,7 @@ def note_locks(transaction: Transaction, command: NoteLocks) -> Done:
 
 
 def pass_remains(transaction: Transaction, command: PassRemains) -> Done:
-    """The changes that need the reservations were answered long ago, so no quota refuses them."""
+    """The changes that need the reservations were answered long ago, so they may exceed a quota."""
     tables, heir = transaction.tables, command.session
     left = inheritance(tables, command.predecessor)
     if left is None or transaction.find_session(heir) is None:
@@ -228,12 +228,20 @@ def pass_remains(transaction: Transaction, command: PassRemains) -> Done:
         reservations.put_inode_ranges(tables, heir, tuple(ranges[-reservations.RESERVATIONS_MAX :]))
     for quota, files, size in left.rooms:
         if quota_use.find(tables, quota) is not None:
-            files, size = min(files, FILES_MAX), min(size, BYTES_MAX)
+            for one in quota_use.chain(tables, quota):
+                files = _within(
+                    files, one.files_used + one.promised_files, one.files_max, FILES_MAX
+                )
+                size = _within(size, one.bytes_used + one.promised_bytes, one.bytes_max, BYTES_MAX)
             had_files, had_size = quota_use.reservation_of(transaction, heir, quota)
             quota_use.put_reservation(transaction, heir, quota, had_files + files, had_size + size)
             quota_use.add(transaction, Use(quota, 0, 0), files, size)
     _put(tables, INHERITANCE, command.predecessor, replace(left, inode_ranges=(), rooms=()))
     return Done()
+
+
+def _within(wanted: int, taken: int, limit: int, excess_max: int) -> int:
+    return max(0, min(wanted, limit + min(limit, excess_max) - taken)) if limit else wanted
 
 
 def drop_remains(transaction: Transaction, command: DropRemains) -> Done:

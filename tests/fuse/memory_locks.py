@@ -21,6 +21,7 @@ class MemoryLocking:
         self._changed = Broadcast()
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self.publish: Callable[[], Awaitable[None]] | None = None
+        self.admit = None
 
     def held(self, inode: int) -> Locks:
         return self._held.get(inode, ())

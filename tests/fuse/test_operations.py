@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import stat
 import termios
@@ -515,5 +516,24 @@ def test_statfs() -> None:
         assert figures.f_blocks * figures.f_frsize == 1 << 40
         assert figures.f_bavail * figures.f_frsize == 1 << 39
         assert figures.f_namemax == 255
+
+    run(body)
+
+
+def test_a_lock_is_refused_if_its_descriptor_has_failed_while_it_was_waited_for() -> None:
+    """A replay has left the file out, and another mount has locked its own of that name."""
+
+    def fail() -> None:
+        raise os_failure(errno.EIO)
+
+    async def body(mount: Mount) -> None:
+        (number, inode), locks = await mount.create(b"lock"), mount.operations.locks
+        assert locks.flock(inode, number, 1, fcntl.LOCK_EX) is None
+        waiting = locks.flock(inode, number, 2, fcntl.LOCK_EX)
+        await locks.flock(inode, number, 1, fcntl.LOCK_UN)
+        mount.operations.handles.get(number).file.must_be_usable = fail
+        with pytest.raises(Failure):
+            await waiting
+        assert not mount.client.locking.held(inode)
 
     run(body)

@@ -35,7 +35,9 @@ class Lease:
         self.granted = trio.Event()
         self.granted.set()
 
-    is_held = is_owned = property(lambda self: self.granted.is_set())
+    is_held = property(lambda self: self.granted.is_set())
+    is_owned = property(lambda self: self.is_held and self.may_own)
+    may_own = True
     is_paused = is_broken = False
     overtaken = 0
 
@@ -310,6 +312,26 @@ def test_a_write_back_is_answered_for_a_drop_and_never_extends_the_file():
         assert filled == [b"m" * PAGE]
         assert kept == [True, False]
         assert await at.contents() == 3 * OLD + b"m" * PAGE
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_owned", [True, False])
+def test_a_page_from_before_an_outage_is_saved_aside_however_late_it_comes(is_owned):
+    async def story(at):
+        saved, handle = [], await at.open(os.O_RDWR)
+        at.lease.save_aside = lambda offset, data: saved.append(bytes(data))
+        await at.fill(handle, 0)
+        at.kernel.holds = True
+        at.pages.files.drop_soon(lambda inode: True)
+        await wait_all_tasks_blocked()
+        at.lease.overtaken, at.lease.may_own = 1, is_owned
+        await at.pages.write_back(handle, 0, b"m" * PAGE, None)
+        at.kernel.finish()
+        await wait_all_tasks_blocked()
+        await at.pages.write_back(handle, PAGE, b"n" * PAGE, None)
+        assert saved == [b"m" * PAGE]
+        assert await at.contents() == OLD + b"n" * PAGE + 2 * OLD
 
     play(story)
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import trio
 
 from dfs.client.replay.rescue import PREFIX
+from dfs.client.replay.rescue import REPORT as REPORT
 from dfs.client.shards.router import open_router
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, MakeDirectory

@@ -92,15 +92,19 @@ class Stage:
     async def away(self, *, one_way=False):
         """Ann's mount is cut off, and its session has ended. Afterwards it has replayed."""
         before = self.ann.session
-        self.cut(one_way=one_way)
-        while self.cluster.leadership().sessions.find(before):
-            await rig.rows_below(self.bob, self.top)
-            await self.clock.sleep(1.0)
+        await self.until_ended(one_way=one_way)
         yield
         self.world.heal(reset=True)
         healed_at = self.clock.monotonic()
         await self.until_next(before)
         assert self.clock.monotonic() - healed_at < 40.0, "the replay has stalled"
+
+    async def until_ended(self, *, one_way=False):
+        before = self.ann.session
+        self.cut(one_way=one_way)
+        while self.cluster.leadership().sessions.find(before):
+            await rig.rows_below(self.bob, self.top)
+            await self.clock.sleep(1.0)
 
     def cut(self, *, one_way=False):
         for server in (*self.cluster.running, *self.cluster.storing):
@@ -481,7 +485,7 @@ async def what_was_written_into_a_removed_folder_is_saved_further_up(s):
     async with s.away():
         await s.bob.perform(ops.Unlink(inner, b"old", ROOT))
         await s.bob.perform(ops.RemoveDirectory(s.top, b"inner", ROOT))
-    await s.expect({}, {b"inode-%d" % old.inode: b"written", b"new": b"made"})
+    await s.expect({}, {b"old": b"written", b"new": b"made"})
 
 
 @scene()
@@ -572,7 +576,7 @@ async def a_dropped_session_is_saved_aside_and_not_replayed(s):
         pass
     with failing(errno.EIO):
         await file.read(0, 1)
-    await s.expect({b"file": b"old "}, {b"inode-%d" % file.inode: b"\0\0\0\0ann", b"new": b"made"})
+    await s.expect({b"file": b"old "}, {b"file": b"\0\0\0\0ann", b"new": b"made"})
 
 
 @scene()
@@ -581,7 +585,7 @@ async def a_mount_that_was_rolled_back_replays_nothing(s):
     await file.append(b"ann")
     async with s.away():
         s.ann.shared.sessions.current.sequence.following -= 3  # as in an older image
-    await s.expect({b"file": b"old "}, {b"inode-%d" % file.inode: b"\0\0\0\0ann"})
+    await s.expect({b"file": b"old "}, {b"file": b"\0\0\0\0ann"})
 
 
 # -- space

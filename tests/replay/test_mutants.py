@@ -15,11 +15,13 @@ from dfs.client.replay.journal import Journal, Leftover
 from dfs.client.replay.recovery import Recovery
 from dfs.client.replay.repetition import Repetition
 from dfs.client.replay.rescue import Rescue
+from dfs.client.replay.unmade_names import UnmadeNames
 from dfs.errors import Failure
 from master.clients.remains import RemainsKeeper
 from master.state import remains
 from tests.house import ROOT
 from tests.marks import always
+from tests.replay import aftermath, crossings  # noqa: F401 -- they have scenes
 from tests.replay.scenes import SCENES
 from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
@@ -181,6 +183,20 @@ replace(
     [repetition],
     "_guards_data",
     lambda _: False,
+)
+replace(
+    "J11 the maker of a name that is left out removes the other's",
+    "a_name_that_serves_as_a_lock_is_not_taken_from_the_other",
+    [UnmadeNames],
+    "check",
+    lambda *_: None,
+)
+edit(
+    "J12 a call that has waited is not checked again",
+    "a_program_that_has_lost_a_lock_changes_nothing_until_it_releases_it",
+    Recovery.carry_out,
+    "attempt(operation, session)",
+    "attempt(operation, None)",
 )
 edit(
     "J12 only the locked file is left out",

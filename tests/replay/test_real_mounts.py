@@ -115,6 +115,27 @@ def test_stores_into_mappings_outlast_a_pause_and_undo_nothing(cluster, has):
     assert (there / "shared").read_bytes().startswith(b"\0\0\0\0there")
 
 
+@pytest.mark.long(covered_by="test_replay.py")
+def test_a_script_that_has_lost_its_lock_changes_nothing_until_it_closes_it(cluster):
+    here, there = mounted(cluster, 2)
+    (there / "data").write_text("old")
+    script = """
+        exec 9>lock; flock 9; echo locked; read
+        echo stale >data || echo refused; rm data || echo refused; mkdir new || echo refused
+        read; exec 9>&-; echo -n " again" >>data
+    """
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen(["bash", "-c", script], cwd=here, process_group=0, **pipes) as job:
+        assert job.stdout.readline() == "locked\n"
+        with paused(first_mount(cluster)), (there / "lock").open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            (there / "data").write_text("there")
+            job.stdin.write("\n")
+        assert [job.stdout.readline() for _ in range(3)] == ["refused\n"] * 3
+        (here / "of another job").write_text("works")
+    assert (there / "data").read_text() == "there again"
+
+
 @pytest.mark.long(covered_by="test_a_pause_loses_no_file_no_transaction_and_no_descriptor")
 def test_a_cluster_of_the_level_before_opens_whole_and_keeps_remains(cluster, tmp_path):
     cluster.source = source_of("d6973cec", tmp_path / "earlier")

@@ -43,7 +43,7 @@ async def test_every_message_has_a_rule_and_every_field_a_kind(rig: Rig):
     leadership = rig.cluster.leadership()
     at_leader = roles.ALLOWED[Role.VOLUME].intersection(leadership._handlers)
     assert at_leader == set(leadership.access.rules) <= set(fields.FIELDS)
-    refused = {ops.SetQuota, ops.InheritQuota, ops.SetClass, ops.MakeJunction, ops.RemoveJunction}
+    refused = {ops.SetQuota, ops.InheritQuota, ops.MakeJunction, ops.RemoveJunction}
     refused |= {ops.SetBirthTimes, ops.ChargeDirectory}
     assert set(get_args(ops.Operation)) - set(fields.FIELDS) == refused
     for message, kinds in fields.FIELDS.items():

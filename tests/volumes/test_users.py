@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from dfs.chunk.checksums import checksum
-from dfs.client import snapshots
+from dfs.client import classes, snapshots
 from dfs.client.rights import ClientRights
 from dfs.client.tree import Tree
 from dfs.messages import operations as ops
@@ -21,6 +21,7 @@ from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules
 from master.access.scope import Scope
 from master.state.confinement import Confinement
+from tests.support.sim_packs import Packs
 from tests.support.sim_snapshots import take
 from tests.support.sim_trash import ALICE, BOB
 from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put
@@ -90,6 +91,28 @@ async def test_root_of_a_volume_changes_no_limits_and_no_records_of_gateways(rig
     ):
         assert await outcome(raw.submit(operation)) == "EPERM"
     await raw.submit(ops.SetXattr(rig.ours, b"trusted.overlay.opaque", b"y", 0, ROOT))
+
+
+@case((ChangeRules._check_inodes, "_check_class(scope, operation)", "pass"))
+async def test_only_an_empty_file_gets_a_class_and_only_a_key_of_its_volume(rig: Rig):
+    packs = Packs(rig.cluster, rig.client, {})
+    packs.put_key("key")
+    keyed, plain = await packs.create("keyed", key="key"), await packs.create("plain")
+    files = {name: await put(rig.client, rig.ours, name, b"") for name in (b"a", b"b", b"new")}
+    a, b, new, full = *files.values(), await put(rig.client, rig.ours, b"full", b"data")
+    for inode, one in ((a, keyed), (b, plain), (rig.secret, keyed)):
+        await classes.set_class(rig.client, inode, one.number, ROOT)
+    raw = await rig.raw()
+    for inode, one, like, expected in (
+        (new, plain, b, "EPERM"),
+        (new, keyed, b, "EPERM"),
+        (new, keyed, rig.secret, "ENOENT"),
+        (full, keyed, a, "EPERM"),
+        (rig.ours, keyed, a, "EPERM"),
+        (new, keyed, a, "ok"),
+    ):
+        change = ops.SetClass(inode, one.number, ROOT, like=like)
+        assert await outcome(raw.submit(change)) == expected
 
 
 @case(

@@ -48,7 +48,7 @@ class KnownFile:
         self.history = history
         self.lost: Failure | None = None
         self.successor: Self | None = None  # has its handles, since a mount's session has ended
-        self.directory = shared.leases.held.directory_of(self.inode)  # only a hint
+        self.place = shared.leases.held.place_of(self.inode)  # only a hint
         self._appending = Lock()  # held from an append's look at the file's end to its write
         self._writing_small = Lock()  # held while it is decided whether the file stays a row
         self._blocks_touched = 0  # of a file with holes, at most, since all was committed
@@ -180,12 +180,12 @@ class KnownFile:
             if self._shared.disk_cache:
                 self._locations.invalidate()  # they say whether the class has a key
         history = self.history
-        if history.lapsed_version is not None:
-            history.overtaken += history.lapsed_version != row.data_version
-            history.lapsed_version = None
         if history.version == row.data_version:
             return True
-        history.overtaken += history.version is not None and not self._shared.leases.valid()
+        if not self._shared.leases.valid():
+            history.note_lapse()
+        history.overtaken += history.lapsed_version not in (None, row.data_version)
+        history.lapsed_version = None
         self.history.others_synced = not row.size_bytes
         self._locations.committed_bytes = row.size_bytes
         self._invalidate_all()

@@ -85,6 +85,12 @@ class History:
     unsynced: Unsynced = field(default_factory=Unsynced)
     errors: WriteErrors = field(default_factory=WriteErrors)
     closed_at: float | None = None  # when a writer last closed it (monotonic)
-    lapsed_version: int | None = None  # the `version` when its lease ran out
+    # The version that it has after an outage, unless others have changed it meanwhile.
+    lapsed_version: int | None = None
     overtaken: int = 0  # see `FileLease.overtaken`
     listed_bytes: int = -1  # the size under which `Files` has listed it as closed without a sync
+
+    def note_lapse(self) -> None:
+        """The file's lease has run out."""
+        if self.version is not None:
+            self.lapsed_version = self.version

@@ -115,15 +115,20 @@ class ChangingFile(KnownFile):
         """Have a mount save a write in a rescue folder."""
         assert self._shared.recovery is not None
         write = _entry(self.inode, offset, data, caller, False)
-        self._shared.recovery.save_aside(write, Origin(self.directory, self.storage_class))
+        self._shared.recovery.save_aside(write, self._origin())
+
+    def _origin(self) -> Origin:
+        if (place := self._shared.leases.held.place_of(self.inode))[0]:
+            self.place = place
+        return Origin(*self.place, self.storage_class)
 
     def _enter(self, write: Write) -> Write:
         """Put a write into the journal, which the session has (J6)."""
         session = self._writes.session
         assert session.journal is not None
-        write.after, origin = session.commits.added, Origin(self.directory, self.storage_class)
+        write.after = session.commits.added
         row = self._shared.leases.held.record(self.inode)
-        session.journal.enter(write, row, self.history.version, origin)
+        session.journal.enter(write, row, self.history.version, self._origin)
         return write
 
     def _enter_queued(self, write: Write) -> None:

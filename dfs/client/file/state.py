@@ -385,11 +385,7 @@ class FileState(ChangingFile):
         if not handles:
             return None
         new = type(self)(self._shared, handles[0].attributes, history, self._on_released)
-        new.directory, new.handles, new.open_handles = (
-            self.directory,
-            len(handles),
-            self.open_handles,
-        )
+        new.place, new.handles, new.open_handles = self.place, len(handles), self.open_handles
         self.successor = new
         self._shared.leases.set_user(self.inode, user)
         for handle in handles:

@@ -16,7 +16,7 @@ reported an error, the next `sync` does, even of a handle that another program o
 
 from __future__ import annotations
 
-from dfs.errors import Failure
+from dfs.errors import SAVED_ASIDE, Failure
 from dfs.rpc.calls import copy_of
 
 
@@ -33,9 +33,10 @@ class WriteErrors:
         self._newest: Failure | None = None
 
     def add(self, failure: Failure) -> None:
+        if failure.detail != SAVED_ASIDE or self.reported == self.losses:  # or it would hide a loss
+            self._newest = failure
         self.count += 1
         self.losses += 1
-        self._newest = failure
 
     def note_refusal(self) -> None:
         """Data has failed that no program takes for written (J16)."""

@@ -25,8 +25,6 @@ from __future__ import annotations
 
 import errno
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import trio
@@ -207,13 +205,3 @@ def cut_off() -> Failure:
 def expired() -> Failure:
     """The error for what belongs to a session that is over."""
     return Failure(Code.NO_SESSION, "the session has expired", errno=errno.EIO, detail=UNDONE)
-
-
-@contextmanager
-def ignoring_undone() -> Iterator[None]:
-    """Suppress the failure of a call that the end of its session has stopped in time."""
-    try:
-        yield
-    except Failure as failure:
-        if failure.detail != UNDONE:
-            raise

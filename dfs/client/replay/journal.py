@@ -61,9 +61,10 @@ Entry = Write | Change
 
 
 class Origin(NamedTuple):
-    """Where a file is, as far as the mount knows, for the folder that may have to save it."""
+    """Where an inode is, as far as the mount knows, for the folder that may have to save it."""
 
     directory: int = 0
+    name: bytes = b""
     storage_class: int = 0
 
 
@@ -193,11 +194,13 @@ class Journal:
                 if (inode := held.lead(parent, name)) in self._counts:
                     self._removed[inode] = None
 
-    def enter(self, write: Write, row: Inode | None, version: int | None, origin: Origin) -> None:
+    def enter(
+        self, write: Write, row: Inode | None, version: int | None, origin: Callable[[], Origin]
+    ) -> None:
         """Keep a write. `row` and `version` are what is known of its file."""
         inode = write.inode
         if inode not in self._counts:
-            self._counts[inode], self._origins[inode] = 0, origin
+            self._counts[inode], self._origins[inode] = 0, origin()
             if row is not None:
                 version = row.data_version
             self.versions.known.setdefault(inode, UNKNOWN_VERSION if version is None else version)

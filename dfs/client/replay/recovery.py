@@ -10,7 +10,8 @@ import dataclasses
 import errno
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable
+import stat
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -18,16 +19,26 @@ import trio
 
 from dfs._parallel import for_each
 from dfs.client.client import Client
-from dfs.client.masters.session import ClientSession
-from dfs.client.replay.journal import Change, Entry, Journal, Leftover, Origin, Write
+from dfs.client.masters.session import UNDONE, ClientSession
+from dfs.client.replay.journal import (
+    UNKNOWN_VERSION,
+    Change,
+    Entry,
+    Journal,
+    Leftover,
+    Origin,
+    Write,
+)
 from dfs.client.replay.repetition import CHANGED, LOCK_LOST, Repetition, Unapplied, caller_of
 from dfs.client.replay.rescue import Circumstances, Rescue
-from dfs.errors import Code, Failure, ignoring
+from dfs.client.replay.unmade_names import UnmadeNames
+from dfs.errors import SAVED_ASIDE, Code, Failure, ignoring
 from dfs.messages import operations as ops
-from dfs.messages.common import Done
+from dfs.messages.common import ROOT, Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
+from dfs.rpc.calls import copy_of
 from dfs.rpc.codec import decode
 from dfs.runtime.lock import Lock
 from dfs.upgrade.levels import REMAINS
@@ -54,7 +65,6 @@ class _Case:
     leftovers: list[Leftover]  # of that session, and of the replays that were interrupted
     settled: int = 0  # how many of them `repetition` has got
     broken: dict[int, str] = field(default_factory=dict)  # files whose descriptors fail, and why
-    overtaken: list[int] = field(default_factory=list)  # open files that others have changed
     began_at: float = 0.0
 
 
@@ -71,12 +81,52 @@ class Recovery:
         self._knows_inodes = True  # as in the last recovery's `Circumstances`
         self._late: list[tuple[Write, Origin]] = []  # see `save_aside`
         self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
+        self._unmade = UnmadeNames()
+        self._left_out: dict[int, Failure] = {}  # by the inodes of the last replay's conflicts
+        self._has_lost = False  # entries that no rescue could save
         self._host = client.shared.description.partition(" ")[0]
         client.shared.sessions.keep_journals(client.new_journal, self._begin)
         client.shared.sessions.rescue_folders = self._newest_folders
         client.shared.recovery = self
 
     # -- what the client asks
+
+    async def carry_out[O: ops.Operation, A](
+        self, attempt: Callable[[O, ClientSession], Awaitable[A]], operation: O
+    ) -> A:
+        """Carry out a program's change. A replay may forbid it, so it begins again after one.
+
+        The file of a rename or link was written out in the old session, and may be set aside.
+        """
+        shared, unmade = self._shared, self._unmade
+        while True:
+            if shared.leader.holds_requests:
+                await shared.until_recovered()
+            if shared.locking.admit:
+                shared.locking.admit(getattr(operation, "caller", ROOT))
+            if unmade.makers:
+                rights = shared.leases.rights
+                unmade.check(rights.mapped(operation) if rights else operation)
+            session = shared.sessions.current
+            try:
+                answer = await attempt(operation, session)
+                break
+            except Failure as failure:
+                if failure.detail != UNDONE:
+                    raise
+        if unmade.makers:
+            unmade.note_done(operation)
+        if shared.sync and session.is_over and type(operation) is not ops.Create:
+            # It has waited for its commit (C1). A file that was left out cannot be opened anyway.
+            for inode in filter(self._left_out.__contains__, ops.named(operation)):
+                raise copy_of(self._left_out[inode])
+        return answer
+
+    async def is_settled(self) -> bool:
+        """Whether all that was not applied has been saved, and its folders are removed by now."""
+        for folder in list(self._folders):
+            await self._look_at(folder)
+        return not (self._folders or self._unsaved or self._has_lost)
 
     def unsaved(self) -> int:
         """How many changes and writes wait for a replay or a rescue."""
@@ -112,15 +162,15 @@ class Recovery:
         """Take the journal of a session in the step in which it ends."""
         shared, left = self._shared, session.close_journal(self._client.pending_times())
         origins, (locks, guarding) = self._origins(left), shared.locking.leave(session)
-        for inode in filter(self._client.writers_of, self._client.open_inodes()):
-            if row := shared.leases.held.record(inode):  # a kernel may have changed pages of it
-                left.versions.known.setdefault(inode, row.data_version)
+        # A kernel may have changed pages of these files.
+        left.versions.known = self._client.expected_versions() | left.versions.known
+        repetition = Repetition(left.removed)
         self._case = _Case(
             session=session,
             locks=locks,
-            circumstances=Circumstances(origins, self._parents(left, origins.values())),
+            circumstances=Circumstances(origins, repetition.versions.known),
             cleaning=shared.sessions.cleaning,
-            repetition=Repetition(left.removed),
+            repetition=repetition,
             has_remains=shared.sessions.level >= REMAINS and not is_refused,
             leftovers=[left],
             began_at=shared.env.clock.monotonic(),
@@ -134,24 +184,28 @@ class Recovery:
         shared.nursery.start_soon(self._run, self._case)
 
     def _origins(self, left: Leftover) -> dict[int, Origin]:
-        """Those of the files that the journal has changed, but not made."""
-        held, origins = self._shared.leases.held, dict(left.origins)
+        """Those of the inodes that the journal has changed, and of the directories above them."""
+        held, origins, directories = self._shared.leases.held, dict(left.origins), list[int]()
         for change in left.changes.values():
-            for row in filter(None, change.found):
-                directory = held.directory_of(row.number) or row.parent
-                origins.setdefault(row.number, Origin(directory, row.storage_class))
-        return origins
-
-    def _parents(self, left: Leftover, origins: Iterable[Origin]) -> dict[int, int]:
-        held, parents = self._shared.leases.held, dict[int, int]()
-        named = (ops.named(change.numbered.operation) for change in left.changes.values())
-        directories = [inode for about in named for inode, names in about.items() if names]
-        for directory in (*directories, *(origin.directory for origin in origins)):
+            about = ops.named(change.numbered.operation)
+            places = [(inode, name) for inode, names in about.items() for name in names]
+            directories += (directory for directory, _ in places)
+            is_named = len(places) == len(change.found)
+            is_named &= type(change.numbered.operation) is not ops.MakeLink
+            for at, row in enumerate(change.found):
+                if row is not None and not stat.S_ISDIR(row.mode):
+                    place = places[at] if is_named else held.place_of(row.number)
+                    origins.setdefault(row.number, Origin(*place, row.storage_class))
+                elif row is not None:
+                    directories.append(row.number)
+        for directory in (*directories, *(origin.directory for origin in origins.values())):
             for _ in range(_DEPTH_MAX):
-                if directory in parents or (row := held.record(directory)) is None:
+                if directory in origins or (row := held.record(directory)) is None:
                     break
-                parents[row.number] = directory = row.parent
-        return parents
+                name = held.place_of(directory)[1]
+                origins[directory] = Origin(row.parent, name, row.storage_class)
+                directory = row.parent
+        return origins
 
     # -- the replay
 
@@ -292,9 +346,6 @@ class Recovery:
         """Have the new session keep an open file, which may have no name."""
         try:
             await helper.shared.patiently(partial(helper.shared.sessions.open_inode, inode))
-            if inode in case.repetition.versions.known:
-                version = (await helper.attributes(inode)).data_version
-                case.overtaken += [inode] * case.repetition.has_changed(inode, version)
         except Failure as failure:
             if failure.code is not Code.ERRNO:
                 raise
@@ -309,12 +360,15 @@ class Recovery:
         reasons = {_subject(one): one.reason for one in reversed(unapplied)}
         for inode in repetition.set_aside:
             case.broken.setdefault(inode, reasons.get(inode, "a write has failed"))
+        for inode in client.open_inodes():
+            if inode in case.broken:
+                client.expect_version(inode, UNKNOWN_VERSION)
+            elif inode in repetition.versions.known:
+                client.expect_version(inode, repetition.versions.known[inode])
         for inode, reason in case.broken.items():
             text = f"inode {inode} must be opened again, since this mount was cut off and {reason}"
             client.break_file(inode, Failure(Code.NO_SESSION, text, errno=errno.EIO))
         shared.locking.keep_only({file.inode for file in case.locks}.difference(case.broken))
-        for inode in case.overtaken:
-            client.note_overtaken(inode)
         for inode, failure in repetition.errors.items():
             client.note_error(inode, failure)
         if heir is not None:
@@ -325,16 +379,17 @@ class Recovery:
         shared.sessions.keep_now()
         took_s = shared.env.clock.monotonic() - case.began_at
         log.info("%s: the mount goes on after a replay of %.1f s", shared.env.name, took_s)
+        self._left_out = self._report(unapplied) if unapplied else {}
         if unapplied:
-            self._report(unapplied)
+            self._unmade.add(one.entry for one in unapplied)
             self._unsaved += len(unapplied)
             shared.nursery.start_soon(self._rescue, unapplied, case.circumstances)
 
-    def _report(self, unapplied: list[Unapplied]) -> None:
+    def _report(self, unapplied: list[Unapplied]) -> dict[int, Failure]:
         """The next sync of each file and directory fails, and that of the whole mount."""
         text = f"{len(unapplied)} changes were not applied after this mount was cut off"
         text += ": look for a folder named dfs-unsaved-*, or see the mount's log"
-        failure = Failure(Code.NO_SESSION, text, errno=errno.EIO)
+        failure = Failure(Code.NO_SESSION, text, errno=errno.EIO, detail=SAVED_ASIDE)
         inodes: dict[int, None] = {}
         for entry, _ in unapplied:
             about = ops.named(entry.numbered.operation) if isinstance(entry, Change) else ()
@@ -343,6 +398,7 @@ class Recovery:
             self._client.note_error(inode, failure)
         self._shared.meter.unapplied_changes += len(unapplied)
         self._shared.note_lost()
+        return dict.fromkeys(inodes, failure)
 
     async def _rescue(self, unapplied: list[Unapplied], circumstances: Circumstances) -> None:
         shared = self._shared
@@ -350,6 +406,7 @@ class Recovery:
             rescue = Rescue(self.rescuer, self._host, circumstances)
             await rescue.run(unapplied)
             self._unsaved -= len(unapplied)
+            self._has_lost |= rescue.lost > 0
         text = "%s: %d changes could not be applied, first because %s; %d are lost; saved in: %s"
         where, reason = ", ".join(rescue.folders.values()) or "no folder", unapplied[0].reason
         log.error(text, shared.env.name, len(unapplied), reason, rescue.lost, where)
@@ -359,10 +416,19 @@ class Recovery:
 
     async def _watch(self, folder: int) -> None:
         """`dfs status` names a rescue folder until it is removed."""
-        with ignoring(*Code):
-            while (await self.rescuer.attributes(folder)).nlink:
-                await self._shared.env.clock.sleep(_FOLDERS_LOOK_S)
-        del self._folders[folder]
+        while folder in self._folders:
+            await self._shared.env.clock.sleep(_FOLDERS_LOOK_S)
+            await self._look_at(folder)
+
+    async def _look_at(self, folder: int) -> None:
+        try:
+            is_removed = not (await self.rescuer.attributes(folder)).nlink
+        except Failure as failure:
+            is_removed = failure.code is Code.ERRNO
+        if is_removed:
+            self._folders.pop(folder, None)
+            if not (self._folders or self._unsaved):
+                self._unmade.makers.clear()
 
 
 def _subject(one: Unapplied) -> int:

@@ -30,10 +30,9 @@ CHANGED = "another client has changed it"
 REMOVED = "another client has removed it"
 LOCK_LOST = "another client has got a lock that this user had"
 FOLLOWS = "an earlier change of it was not applied"
-_REASONS = {
-    errno.EEXIST: "another client has taken the name",
-    errno.ENOENT: "another client has removed it or its folder",
-}
+TAKEN = "another client has taken the name"
+GONE = "another client has removed it or its folder"
+_REASONS = {errno.EEXIST: TAKEN, errno.ENOENT: GONE}
 # These only pass on what `Write` entries have.
 _CARRIERS = (ops.AllocateChunks, ops.CommitWrite, ops.SetContents)
 _OF_INODE = (ops.SetAttributes, ops.SetXattr, ops.RemoveXattr)
@@ -144,7 +143,7 @@ class Repetition:
             raise _conflict(FOLLOWS)
         await (self._write if isinstance(entry, Write) else self._change)(client, entry)  # type: ignore[arg-type]
 
-    def has_changed(self, inode: int, version: int) -> bool:
+    def _has_changed(self, inode: int, version: int) -> bool:
         if self.versions.known.get(inode, version) != version:
             self._changed.add(inode)
         return inode in self._changed
@@ -181,7 +180,7 @@ class Repetition:
             row = await client.attributes(inode)
             if not row.nlink and inode not in self._removed:
                 raise _conflict(REMOVED)
-            is_changed = self.has_changed(inode, row.data_version)
+            is_changed = self._has_changed(inode, row.data_version)
             if is_changed and not write.appends:
                 raise _conflict()
             if is_changed and await self._has_landed(file, write):
@@ -226,7 +225,7 @@ class Repetition:
         """Only a file's owner may set it. Otherwise the file keeps the time of the replay."""
 
         def check(found: Found) -> None:
-            if any(row and self.has_changed(inode, row.data_version) for row in found):
+            if any(row and self._has_changed(inode, row.data_version) for row in found):
                 raise _conflict()
 
         if inode not in self.set_aside:
@@ -272,7 +271,7 @@ class Repetition:
         await self._open(client, inode)
         await shared.patiently(partial(shared.rows.begin_write, inode))
         try:
-            if self.has_changed(inode, (await client.attributes(inode)).data_version):
+            if self._has_changed(inode, (await client.attributes(inode)).data_version):
                 raise _conflict()
             await client.set_attributes(replace(operation, keep_tail=False))
             self._mtimes.pop(inode, None)
@@ -285,7 +284,7 @@ class Repetition:
         changed = [
             row is not None
             and stat.S_ISREG(row.mode)
-            and self.has_changed(row.number, row.data_version)
+            and self._has_changed(row.number, row.data_version)
             for row in found
         ]
         same = [_is_same(*pair) for pair in zip(change.found, found, strict=True)]
@@ -297,7 +296,9 @@ class Repetition:
             case ops.Rename():
                 if self._spared.intersection(_numbers(found[1:])):
                     raise _conflict(FOLLOWS)
-                is_allowed = same[0] and (found[1] is None or (same[1] and not changed[1]))
+                if same[0] and found[1] is not None and not same[1]:
+                    raise _conflict(TAKEN)
+                is_allowed = same[0] and not changed[1]
             case ops.SetAttributes():
                 is_allowed = not _replaces_others(operation, change.found[0], found[0])
                 is_allowed &= not (changed[0] and _sets_mtime(operation))

@@ -4,7 +4,7 @@ A *rescue folder* is `dfs-unsaved-HOST-TIME`, with mode 0700, at the top of its 
 directories around the entry, so that it is outside of trees that programs manage, such as `.git`.
 If the writer may make none there, it is further up. Its file `REPORT` lists what was not applied,
 and why. Nothing outside of these folders is changed, but that a writer's own file moves into one if
-it could not replace another.
+it could not get its new name.
 
 These are ordinary calls of the mount, so a further pause does not disturb them.
 """
@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from dfs.client.client import Client
 from dfs.client.file.open_file import OpenFile
 from dfs.client.replay.journal import Change, Entry, Origin, Write
-from dfs.client.replay.repetition import Unapplied, caller_of
+from dfs.client.replay.repetition import CHANGED, GONE, TAKEN, Unapplied, caller_of
 from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages import operations as ops
@@ -36,6 +36,7 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.rows import Wanted
 from dfs.namespace import permissions, queries
+from dfs.namespace.storage_classes import key_of, when_restored
 
 log = logging.getLogger(__name__)
 
@@ -45,6 +46,7 @@ SPACE_AGAIN_S = 10.0  # between two attempts while space or quota is lacking
 _DEPTH_MAX = 4096
 _PAGE = 1024  # names
 _PIECE_BYTES = 1 << 20
+_NO_KEY = "its storage class has a key, which no copy can get"
 _HEAD = """\
 The mount on {host} was cut off from the cluster. When it returned, it could not apply these
 changes of yours without undoing somebody else's. What they had written is in this folder.
@@ -56,8 +58,8 @@ changes of yours without undoing somebody else's. What they had written is in th
 class Circumstances:
     """What the mount knew when its session ended."""
 
-    origins: Mapping[int, Origin]  # of files
-    parents: Mapping[int, int]  # of directories
+    origins: Mapping[int, Origin]
+    versions: Mapping[int, int]  # that files have after the replay, unless others have changed them
     knows_inodes: bool = True  # their numbers still mean the same files
     was_erased: bool = False  # an erasure has run since
 
@@ -79,6 +81,8 @@ class Rescue:
         self._name = f"{PREFIX}{re.sub(r'[^\w.-]', '_', host)[:64]}-{now:%Y%m%dT%H%M%SZ}".encode()
         self._folders: dict[tuple[int, int], _Folder] = {}  # by uid and the entries' directory
         self._copies: dict[int, int] = {}  # by the inode that programs have used
+        self._new: set[int] = set()  # those that exist only in a rescue folder
+        self._takes_data: dict[int, bool] = {}  # likewise: whether its copy has the right key
         # Where the names are that programs have made.
         self._places: dict[tuple[int, bytes], tuple[int, bytes]] = {}
         self._file: OpenFile | None = None
@@ -114,6 +118,7 @@ class Rescue:
 
     async def _save(self, entry: Entry, reason: str) -> None:
         if self._known.was_erased and await self._is_gone(entry):
+            self.lost += 1
             log.warning("%s: a change is dropped, since its file may have been erased", self._host)
         elif isinstance(entry, Write):
             await self._write(entry, reason)
@@ -136,10 +141,10 @@ class Rescue:
     # -- data
 
     async def _write(self, write: Write, reason: str) -> None:
-        file, caller = (
-            await self._open(await self._copy_of(write.inode, write, reason)),
-            write.caller,
-        )
+        copy, caller = await self._copy_of(write.inode, write, reason), write.caller
+        if not await self._has_key(write.inode, caller):
+            raise Failure(Code.ERRNO, f"inode {write.inode}: {_NO_KEY}", errno=errno.EXDEV)
+        file = await self._open(copy)
         if write.clearing is None:
             await file.write(write.offset, write.data, caller)
         else:
@@ -174,7 +179,8 @@ class Rescue:
         assert isinstance(copy, Attributes)
         self._copies[inode] = copy.inode
         self._places[origin.directory, old_name] = folder.inode, name
-        await self._set_class(copy, origin.storage_class)
+        if not await self._has_key(inode, caller):
+            return copy.inode
         has_rest = is_empty or await self._copy_contents(inode, copy.inode, caller)
         what = (
             "the file with your writes" if has_rest else "only your last writes, at their offsets"
@@ -183,11 +189,28 @@ class Rescue:
         folder.lines[f"{path}: not written, since {reason}. {quoted(name)} has {what}."] = None
         return copy.inode
 
-    async def _set_class(self, inode: Attributes, storage_class: int) -> None:
-        """A class may have a key."""
-        if storage_class and storage_class != inode.storage_class and self._known.knows_inodes:
+    async def _has_key(self, inode: int, caller: Credentials) -> bool:
+        """Give the file's class to its copy. False if the copy would lack the key of that class."""
+        if inode not in self._takes_data:
+            origin = self._known.origins.get(inode, Origin())
+            wanted, copy = origin.storage_class, await self._client.attributes(self._copies[inode])
+            if self._known.knows_inodes and (present := await self._attributes(inode)):
+                wanted = when_restored(wanted, present.storage_class)
+            given = await self._set_class(copy, wanted, (inode, origin.directory))
+            self._takes_data[inode] = key_of(wanted) in (0, key_of(given))
+            if not self._takes_data[inode]:
+                name = await self._name_of(inode, origin.directory)
+                line = f"{await self._path(origin.directory, name)}: your writes are lost, since "
+                (await self._folder(origin.directory, caller)).lines[f"{line}{_NO_KEY}."] = None
+        return self._takes_data[inode]
+
+    async def _set_class(self, row: Attributes, wanted: int, models: Iterable[int] = (0,)) -> int:
+        """Return the class that it has afterwards. A credential needs a model with that class."""
+        for model in models if wanted not in (0, row.storage_class) else ():
             with ignoring(Code.ERRNO, Code.CONFIG):
-                await self._client.perform(ops.SetClass(inode.inode, storage_class, ROOT))
+                await self._client.perform(ops.SetClass(row.inode, wanted, ROOT, like=model))
+                return wanted
+        return row.storage_class
 
     async def _copy_contents(self, inode: int, copy: int, caller: Credentials) -> bool:
         """Returns False if the file is gone, the caller may not read it, or space is lacking."""
@@ -221,6 +244,7 @@ class Rescue:
                 made = await self._add(operation, operation.parent, operation.name, reason)
                 assert isinstance(made, Attributes)
                 self._copies[change.numbered.number] = made.inode
+                self._new.add(change.numbered.number)
             case ops.MakeLink() if subject in self._copies:
                 link = replace(operation, inode=self._copies[subject])
                 await self._add(link, operation.parent, operation.name, reason)
@@ -232,22 +256,18 @@ class Rescue:
                 with ignoring(Code.ERRNO):
                     await self._client.perform(replace(operation, inode=self._copies[subject]))
                 await self._note_unless_new(change, reason)
-            case ops.Unlink() | ops.RemoveDirectory() if self._is_new(subject):
+            case ops.Unlink() | ops.RemoveDirectory() if subject in self._new:
                 parent, name = self._places.pop((operation.parent, operation.name), (0, b""))
                 with ignoring(Code.ERRNO):
                     await self._client.perform(replace(operation, parent=parent, name=name))
             case _:
                 await self._note_unless_new(change, reason)
 
-    def _is_new(self, inode: int) -> bool:
-        """Whether the inode exists only in a rescue folder."""
-        return inode in self._copies and inode not in self._known.origins
-
     async def _note_unless_new(self, change: Change, reason: str) -> None:
         operation: Any = change.numbered.operation
         if hasattr(operation, "parent"):
             directory, name = operation.parent, operation.name
-        elif self._is_new(operation.inode):
+        elif operation.inode in self._new:
             return
         else:
             directory = self._known.origins.get(operation.inode, Origin()).directory
@@ -289,22 +309,28 @@ class Rescue:
         raise AssertionError("count has no end")
 
     async def _rename(self, change: Change, rename: ops.Rename, reason: str) -> None:
-        """What is saved follows its new name. So does a new version that replaces a file."""
-        source, replaced = change.found
+        """What is saved follows its new name. So does a file that could not get that name."""
         place = self._places.pop((rename.parent, rename.name), None)
-        if place is None and source and replaced and self._known.knows_inodes:
-            is_own = stat.S_ISREG(source.mode) and source.uid == rename.caller.uid
-            is_swap = rename.flags & ops.RenameFlags.EXCHANGE
-            with ignoring(Code.ERRNO):
-                found = await self._client.lookup(rename.parent, rename.name)
-                if is_own and not is_swap and found.inode == source.number:
-                    place = rename.parent, rename.name
+        if place is None and await self._may_move(change, rename, reason):
+            place = rename.parent, rename.name
         if place is not None:
             with ignoring(Code.ERRNO):
                 moved = replace(rename, parent=place[0], name=place[1], expects=None)
                 await self._add(moved, rename.new_parent, rename.new_name, reason)
                 return
         await self._note_unless_new(change, reason)
+
+    async def _may_move(self, change: Change, rename: ops.Rename, reason: str) -> bool:
+        """Whether the source is the caller's own file, on which nobody else has worked since."""
+        source, is_swap = change.found[0], rename.flags & ops.RenameFlags.EXCHANGE
+        if source is None or is_swap or reason not in (CHANGED, TAKEN, GONE):
+            return False
+        if stat.S_ISREG(source.mode) and source.uid == rename.caller.uid:
+            with ignoring(Code.ERRNO):
+                found = await self._client.lookup(rename.parent, rename.name)
+                is_same = found.inode == source.number
+                return is_same and found.data_version == self._known.versions.get(found.inode)
+        return False
 
     # -- folders
 
@@ -358,14 +384,20 @@ class Rescue:
         found, root = dict[int, None](), self._client.root_inode
         while directory and directory not in found and len(found) < _DEPTH_MAX:
             found[directory] = None
-            above = self._known.parents.get(directory, 0)
+            above = self._known.origins.get(directory, Origin()).directory
             with ignoring(Code.ERRNO):
                 above = (await self._client.lookup(directory, b"..")).inode
             directory = 0 if directory == root else above
         return list(found | {root: None})
 
     async def _name_of(self, inode: int, directory: int, *, is_present: bool = False) -> bytes:
-        cookie, is_complete = 0, not (directory and (is_present or self._known.knows_inodes))
+        """Its name in the directory, or else the one that it had."""
+        may_look = directory and (is_present or self._known.knows_inodes)
+        last = self._known.origins.get(inode, Origin()).name
+        with ignoring(Code.ERRNO):
+            if may_look and last and (await self._client.lookup(directory, last)).inode == inode:
+                return last
+        cookie, is_complete = 0, not may_look
         with ignoring(Code.ERRNO):
             while not is_complete:
                 page = await self._client.read_directory(directory, cookie, _PAGE)
@@ -374,7 +406,7 @@ class Rescue:
                         return entry.name
                     cookie = entry.cookie
                 is_complete = page.complete or not page.entries
-        return b"inode-%d" % inode
+        return last or b"inode-%d" % inode
 
     async def _path(self, directory: int, name: bytes, *, is_present: bool = False) -> str:
         """`is_present`: the directory's number is that of today, and not from the journal."""

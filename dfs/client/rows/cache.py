@@ -18,6 +18,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import nlargest
+from itertools import compress
 from types import MappingProxyType
 
 from msgspec.structs import replace
@@ -219,7 +220,8 @@ class Known:
     names_bytes: int = 0  # about what all names take that were ever learned here
     xattrs_bytes: int = 0
     location: ChunkLocation | None = None  # of a small file's chunk (`dfs.client.prefetch`)
-    directory: int = 0  # in which the leader has last shown it; only a hint
+    directory: int = 0  # in which it was last seen; only a hint
+    name: bytes = b""  # likewise
     is_recalled: bool = False  # a recall has invalidated it, and no lease has come since
 
     def learn(self, row: bytes | Inode | None) -> None:
@@ -290,9 +292,11 @@ class HeldRows:
                 known.names.put(name, entry)
             if rows.by_name:
                 known.names.spell(rows)
-        for inode in inodes_of(rows.entries) if rows.entries else ():
-            if child := self._inodes.get(inode):
-                child.directory = rows.inode
+        if rows.entries:
+            names = compress(rows.names, rows.entries)
+            for inode, name in zip(inodes_of(rows.entries), names, strict=True):
+                if child := self._inodes.get(inode):
+                    child.directory, child.name = rows.inode, name
 
     def note_lease(self, inode: int) -> None:
         """A lease has come, with rows that cannot be used."""
@@ -456,9 +460,10 @@ class HeldRows:
         """A directory in which the inode has or had a name; 0 if none is known."""
         return self._inodes.get(inode, UNKNOWN).directory
 
-    def note_directory(self, inode: int, directory: int) -> None:
-        """This client has made the inode there."""
-        self._inodes[inode].directory = directory
+    def place_of(self, inode: int) -> tuple[int, bytes]:
+        """The same, with that name."""
+        known = self._inodes.get(inode, UNKNOWN)
+        return known.directory, known.name
 
     def count_names(self, directory: int) -> int:
         """How many names the directory's listing has, as far as it is known."""
@@ -518,9 +523,12 @@ class HeldRows:
             known.learn(inode)
             known.location = None
         for row_key, value in changes.get(DENTRIES, {}).items():
-            names = self._inodes[key_number(row_key)].names
+            directory, name = key_number(row_key), row_key[8:]
+            names = self._inodes[directory].names
             assert names is not None
-            names.put(row_key[8:], value or NO_NAME)
+            names.put(name, value or NO_NAME)
+            if value and (child := self._inodes.get(decode_entry(value)[0])):
+                child.directory, child.name = directory, name
             if self.most_bytes:
                 self._weigh(self._inodes[key_number(row_key)], (row_key,))
         for row_key, value in changes.get(SYMLINKS, {}).items():

@@ -385,7 +385,6 @@ class LocalChanges:
         held.change(touched, changes)
         if numbered.number:
             leases.created(numbered.number)
-            held.note_directory(numbered.number, getattr(operation, "parent", 0))
         if extents is not None:
             extents.changed = changes.get(EXTENTS, {})
         leases.changed(inodes)

@@ -6,7 +6,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from dfs.client.access_times import Policy
 from dfs.client.client import Client
+from dfs.client.locks import Holding
 from dfs.client.rows.dependent_caches import Attempt, Caches, Chosen, every
+from dfs.messages.common import Credentials
 from dfs.messages.locks import ENDLESS, Lock, LockKind
 from dfs.messages.operations import Operation
 from dfs.messages.rows import Changing
@@ -41,6 +43,19 @@ class ShardLocking:
     def publish(self, work: Callable[[], Awaitable[None]] | None) -> None:
         for client in self._clients():
             client.locking.publish = work
+
+    @property
+    def admit(self) -> Callable[[Credentials], None] | None:
+        """The same."""
+        return self._home.locking.admit
+
+    @admit.setter
+    def admit(self, check: Callable[[Credentials], None] | None) -> None:
+        for client in self._clients():
+            client.locking.admit = check
+
+    def forfeited(self) -> Collection[Holding]:
+        return [one for client in self._clients() for one in client.locking.forfeited()]
 
     def held(self, inode: int) -> tuple[Lock, ...]:
         return self._owner(inode).locking.held(inode)
