@@ -316,15 +316,16 @@ class Guarded(Program):
                     opened.append(await rig.create(client, self.directory, name, self.caller))
                 lock, data = opened
                 await client.locking.take(lock.inode, Lock(LockKind.WHOLE, 1, True), waits=True)
+                lock.must_be_usable()
                 for _ in range(3):
                     end = await data.append(b"x") + 1
                     await clock.sleep(mount.chance.choice((0.0, 0.3, 1.5)))
                     size = await data.lease.size()
                     assert size == end, "locks: a file has changed under its lock"
-                await data.flush()
         finally:
             if opened and (report := client.locking.drop(opened[0].inode, LockKind.WHOLE, 1)):
                 await report()
+            await client.commit_all()  # as a mount does at a holder's last unlock
             for file in opened:
                 with suppress(Failure):
                     await file.close()

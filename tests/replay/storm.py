@@ -21,6 +21,7 @@ import trio
 
 from dfs.admin import volumes
 from dfs.client import Client, snapshots
+from dfs.client.replay.recovery import Recovery
 from dfs.client.replay.repetition import Repetition
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure, ignoring
@@ -39,7 +40,9 @@ from tests.support import sim_credentials, sim_shards
 SECONDS = 30.0
 PAUSE_S = 1.0  # between two bursts of a program's steps
 ENDS_WITHIN_S = 200.0  # after the last fault has begun
+REPLAY_S = 20.0  # for which a mount may hold its programs while no fault is in its way
 AWAY_S = (2.0, 6.0, 6.0, 8.0, 8.0, 14.0, 14.0, 70.0)
+LAZY = {"gather_s": 8.0, "write_behind_s": 8.0}  # so that journals are long
 SHARED = (programs.Log, programs.Copies, programs.Register, programs.Saves, programs.Guarded)
 
 
@@ -58,8 +61,9 @@ class Storm:
         self.setting = chance.choice(("plain", "quota", "credential", "shard"))
         self.faults = [self.cut_off, self.pause, self.lose_answers]
         others = (self.elections, self.kill_chunkserver, self.snapshot, self.fill_disks)
+        others += (self.part_servers,)
         self.faults += [fault for fault in others if chance.random() < 0.4]
-        self.masters = 3 if self.elections in self.faults else 1
+        self.masters = 3 if {self.elections, self.part_servers}.intersection(self.faults) else 1
         masters = 1 if self.setting == "shard" else self.masters
         self.home = self.cluster = SimCluster(world, directory, knobs=knobs, masters=masters)
         is_full = self.fill_disks in self.faults
@@ -68,8 +72,10 @@ class Storm:
         self.kinds = list(dict.fromkeys(self.kinds + chance.sample(SHARED, 2)))
         self.mounts = [f"mount-{number}" for number in range(chance.randint(2, 3))]
         self.steps = {name: Broadcast() for name in self.mounts}
-        self.dirty_bytes = chance.choice((256 << 10, 64 << 20))
-        self.reach, self.away, self.is_over = Counter(), set(), False
+        self.limits = {"dirty_bytes": chance.choice((256 << 10, 64 << 20))}
+        self.limits |= chance.choice(({}, LAZY, LAZY))
+        self.reach, self.away, self.is_over = Counter([self.setting]), set(), False
+        self.troubles = 0  # faults of the cluster that are in progress
         self.config = self.home.client_config()
 
     async def main(self, taps):
@@ -86,6 +92,7 @@ class Storm:
             self.top, done = top, [trio.Event() for _ in self.mounts]
             async with trio.open_nursery() as self.nursery:
                 taps.around(Repetition, "run", self.meet_replay)
+                taps.around(Recovery, "_run", self.time_replay)
                 for name, event in zip(self.mounts, done, strict=True):
                     self.world.spawn(name, partial(self.work, event))
                 self.nursery.start_soon(self.look)
@@ -128,7 +135,8 @@ class Storm:
                 await env.clock.sleep(mount.chance.expovariate(1 / PAUSE_S))
             await program.close(mount)
 
-        async with rig.mounted(env, self.config, dirty_bytes=self.dirty_bytes) as client:
+        async with rig.mounted(env, self.config, **self.limits) as client:
+            client.locking.publish = client.commit_all  # as `fuse.locks` does
             async with trio.open_nursery() as nursery:
                 for program in self.programs:
                     nursery.start_soon(run, program)
@@ -167,8 +175,27 @@ class Storm:
         with self.world.clock.move_on_after(SECONDS):
             while True:
                 await self.world.clock.sleep(self.chance.uniform(0.5, 5.0))
-                self.nursery.start_soon(self.chance.choice(self.faults))
+                self.nursery.start_soon(self.suffer, self.chance.choice(self.faults))
         self.is_over = True
+
+    async def suffer(self, fault):
+        self.reach[fault.__name__] += 1
+        is_trouble = fault not in (self.cut_off, self.pause, self.lose_answers, self.snapshot)
+        self.troubles += is_trouble
+        await fault()
+        self.troubles -= is_trouble
+
+    async def time_replay(self, run, recovery, case):
+        async def watch(calm_s=0.0):
+            while recovery._case is case:
+                await self.world.clock.sleep(0.5)
+                calm_s += 0.5 * (not self.troubles and recovery._shared.env.name not in self.away)
+                self.reach["longest replay"] = max(self.reach["longest replay"], calm_s)
+                if calm_s > REPLAY_S:
+                    self.world.fail(AssertionError(f"a replay stalls:\n{rig.waiting_tasks()}"))
+
+        self.context.run(recovery._shared.nursery.start_soon, watch)
+        await run(recovery, case)
 
     async def meet_replay(self, run, repetition, client):
         self.reach["replays"] += 1
@@ -218,6 +245,19 @@ class Storm:
         for _ in range(self.chance.randint(1, 3)):
             await self.restart(await self.cluster.until_leader(), self.chance.uniform(0.1, 2.0))
 
+    async def part_servers(self):
+        """The leader or a chunkserver loses the other servers, but not the mounts."""
+        servers = sim_shards.servers_of(self.cluster)
+        one = self.chance.choice(
+            (await self.cluster.until_leader(), *list(self.cluster.storing)[:1])
+        )
+        others = [server for server in servers if server != one]
+        for other in others:
+            self.world.partition(one, other)
+        await self.world.clock.sleep(self.chance.choice((2.0, 6.0, 14.0)))
+        for other in others:
+            self.world.heal_between(one, other)
+
     async def kill_chunkserver(self):
         if all(map(self.world.is_alive, self.cluster.storing)):
             await self.restart(self.chance.choice(list(self.cluster.storing)), 4.0)
@@ -264,7 +304,7 @@ if __name__ == "__main__":
         with tempfile.TemporaryDirectory() as directory:
             try:
                 print(seed, dict(run(seed, Path(directory))), flush=True)
-            except (AssertionError, Failure, TimeoutError) as error:
+            except Exception as error:
                 if many == 1:
                     raise
                 print(seed, "FAILED", repr(error)[:300], flush=True)
