@@ -4,7 +4,8 @@ It is a pure function of the history, and knows neither processes nor clocks. Fa
 what the contracts C1, C2 and C4 allow:
 - From its loss on, a mount's programs may get errors. Its changes may be gone, unless they were
   synced or another mount has seen them.
-- While a mount's process does not run, its mappings and sendfile may show the past.
+- While a mount's process does not run, its mappings and sendfile may show the past. If that ends
+  its session, others' appends may land between the parts of one that it had committed in part.
 One exception of the kernel is excused always: amid a write through the cache, readers on the same
 mount may see its bytes, and then the old ones again.
 
@@ -22,6 +23,8 @@ from itertools import accumulate, groupby, pairwise
 from tests.coherence.findings import Kind, Violation
 from tests.coherence.history import CHANGES, NEVER, Act, Call, History, Way
 from tests.coherence.name_checker import name_violations
+
+UNCOMMITTED_S = 3.0  # for which a mount keeps what it has answered, by default
 
 
 def violations(history: History) -> list[Violation]:
@@ -89,6 +92,13 @@ class _Checker:
         return look.way is Way.PAGES and any(
             stop.mount == look.mount and stop.began <= look.ended and look.began <= stop.ended
             for stop in self._history.stops
+        )
+
+    def _may_be_parted(self, append: Call) -> bool:
+        return append.mount in self._history.losses and any(
+            stop.began - UNCOMMITTED_S <= append.ended and append.began <= stop.ended != NEVER
+            for stop in self._history.stops
+            if stop.mount == append.mount
         )
 
     # -- the rules
@@ -232,6 +242,9 @@ class _Checker:
 
     def _appended(self, tag: int, appends: list[Call], runs: list[Call]) -> Iterator[Violation]:
         written, found = [a.value for a in appends], [run.value for run in runs]
+        for at, append in enumerate(appends):
+            while self._may_be_parted(append) and at + 1 < len(found) and found[at] < append.value:
+                found[at : at + 2] = [found[at] + found[at + 1]]
         firm = [a for a in appends if a.ended != NEVER and self._holds_until(a) == NEVER]
         if _is_prefix(found, written, whole=len(firm)):
             return

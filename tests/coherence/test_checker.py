@@ -177,6 +177,12 @@ def test_a_stop_excuses_only_the_pages_of_its_mount(case: str) -> None:
     assert kinds(calls, stops=[Stop(B, 10, 20)]) == expected
 
 
+@pytest.mark.parametrize(("began", "expected"), [(9, ""), (0, "torn"), (21, "torn")])
+def test_only_an_append_at_the_end_of_a_session_may_be_parted(began: int, expected: str) -> None:
+    calls = [append(began, 5), *runs(2, 3)]
+    assert kinds(calls, stops=[Stop(A, 10, 20)], losses={A: 10}) == expected
+
+
 def test_a_violation_names_the_program_and_how_old_its_data_was() -> None:
     [found] = violations(History([read(3, 0), write(0, 1)]))
     assert str(found) == "old: on 1 at 3.0000: record 0 has 0 for 1, outdated since 2000.0 ms"

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 import trio
 
+from dfs.client.replay.repetition import Repetition
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
@@ -13,6 +14,7 @@ from master.state import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
 from tests.replay.scenes import EXCLUSIVE, LARGE, append, lock_and_leave, scene
+from tests.simulation.taps import Taps
 
 
 async def fails(call, *arguments):
@@ -121,6 +123,25 @@ async def a_conflict_is_not_reported_once_its_rescue_folder_is_removed(s):
     await remove_rescue_folders(s)
     await s.ann.sync_all()
     await s.ann.perform(ops.Unlink(s.top, b"file", ANN))
+
+
+@scene()
+async def the_parts_of_an_append_stay_together(s):
+    log, other = await s.file(b"log", LARGE), await s.file(b"other")
+    for _ in range(3):
+        await log.append(b"ann")
+        await other.append(b"x")
+
+    async def put(original, *arguments, **named):
+        nursery.start_soon(append, s.bob, log.inode, b"-")
+        await s.clock.sleep(0.2)
+        await original(*arguments, **named)
+
+    with Taps() as taps:
+        taps.around(Repetition, "_put", put)
+        async with trio.open_nursery() as nursery, s.away():
+            pass
+    await s.expect({b"log": LARGE + b"annannann------", b"other": b"xxx"})
 
 
 @scene()

@@ -170,6 +170,13 @@ edit(
     "(is_changed or row.size_bytes == write.offset)",
     "row.size_bytes == write.offset",
 )
+replace(
+    "J11 others get the file between the parts of an append",
+    "the_parts_of_an_append_stay_together",
+    [repetition],
+    "_with_appends_together",
+    list,
+)
 edit(
     "J11 a file is removed although its new link is left out",
     "a_file_whose_new_link_is_left_out_is_not_removed",

@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable
 from functools import partial
 from typing import NamedTuple
 
+import trio
 from msgspec.structs import replace
 
 from dfs.client.client import Client
@@ -61,6 +62,29 @@ def _conflict(reason: str = CHANGED) -> Failure:
     return Failure(Code.ERRNO, reason, errno=errno.ESTALE)
 
 
+class _Turn:
+    """Keeps a file with the client that owns it, like a program's call. It is a `FileUser`."""
+
+    def __init__(self, file: OpenFile) -> None:
+        self.file, self._ended = file, trio.Event()
+        file.lease.set_user(self)
+
+    def end(self) -> None:
+        self._ended.set()
+
+    def is_in_call(self) -> bool:
+        return not self._ended.is_set()
+
+    async def until_call_ends(self) -> None:
+        await self._ended.wait()
+
+    def is_reading(self) -> bool:
+        return False
+
+    async def until_read(self) -> None:
+        return None
+
+
 class Repetition:
     """One replay, which may take several sessions."""
 
@@ -79,11 +103,12 @@ class Repetition:
         self._mtimes: dict[int, tuple[int, Credentials]] = {}
         self._files: dict[int, OpenFile] = {}  # last used last
         self._entered: int | None = None  # of the journal, before the write in progress
+        self._turn: _Turn | None = None
 
     def put_first(self, settled: Settled, *, has_times: bool) -> None:
         """Have these entries applied next. `has_times`: they are the programs' own."""
         kept = (entry for entry in settled.entries if has_times or not is_carrier(entry))
-        self._todo.extendleft(reversed(list(kept)))
+        self._todo.extendleft(reversed(_with_appends_together(kept)))
         self.versions.known.update(settled.versions)
         self.versions.noted.clear()
         self._doubtful |= settled.doubtful
@@ -92,7 +117,7 @@ class Repetition:
         """The second client's session ends in this step."""
         if self._entered is not None and journal.entered != self._entered:
             self._todo.popleft()
-        self._entered, self._files = None, {}
+        self._entered, self._files, self._turn = None, {}, None
 
     def give_up(self, reason: str) -> None:
         """Apply nothing more."""
@@ -112,6 +137,11 @@ class Repetition:
                 self._leave_out(entry, _REASONS.get(failure.errno, failure.message))
             self._todo.popleft()
             self._entered = None
+            if self._turn and not (
+                self._todo and _appended(self._todo[0]) == self._turn.file.inode
+            ):
+                self._turn.end()
+                self._turn = None
         for inode in list(self._files):
             await self._close(inode)
         for inode, (mtime_ns, caller) in list(self._mtimes.items()):
@@ -157,6 +187,13 @@ class Repetition:
         self._files[inode] = file
         return file
 
+    async def _keep(self, client: Client, file: OpenFile) -> None:
+        """Own the file until the end of this entry, and of the appends that follow it."""
+        if self._turn is None:
+            await client.shared.patiently(partial(client.shared.rows.begin_write, file.inode))
+            self._turn = _Turn(file)
+            client.shared.leases.end_write(file.inode)
+
     async def _close(self, inode: int) -> None:
         if (file := self._files.pop(inode, None)) is None:
             return
@@ -175,21 +212,18 @@ class Repetition:
             if failure.errno == errno.ENOENT and inode in self._removed:
                 return
             raise
-        await shared.patiently(partial(shared.rows.begin_write, inode))
-        try:
-            row = await client.attributes(inode)
-            if not row.nlink and inode not in self._removed:
-                raise _conflict(REMOVED)
-            is_changed = self._has_changed(inode, row.data_version)
-            if is_changed and not write.appends:
-                raise _conflict()
-            if is_changed and await self._has_landed(file, write):
-                return
-            assert shared.sessions.current.journal is not None
-            self._entered = shared.sessions.current.journal.entered
-            await self._put(file, write, row, is_changed=is_changed)
-        finally:
-            shared.leases.end_write(inode)
+        await self._keep(client, file)
+        row = await client.attributes(inode)
+        if not row.nlink and inode not in self._removed:
+            raise _conflict(REMOVED)
+        is_changed = self._has_changed(inode, row.data_version)
+        if is_changed and not write.appends:
+            raise _conflict()
+        if is_changed and await self._has_landed(file, write):
+            return
+        assert shared.sessions.current.journal is not None
+        self._entered = shared.sessions.current.journal.entered
+        await self._put(file, write, row, is_changed=is_changed)
 
     async def _has_landed(self, file: OpenFile, append: Write) -> bool:
         """Whether an append of a file whose last commit is in doubt has become part of it."""
@@ -267,16 +301,12 @@ class Repetition:
             self._mtimes.pop(operation.inode, None)
 
     async def _truncate(self, client: Client, operation: ops.SetAttributes) -> None:
-        inode, shared = operation.inode, client.shared
-        await self._open(client, inode)
-        await shared.patiently(partial(shared.rows.begin_write, inode))
-        try:
-            if self._has_changed(inode, (await client.attributes(inode)).data_version):
-                raise _conflict()
-            await client.set_attributes(replace(operation, keep_tail=False))
-            self._mtimes.pop(inode, None)
-        finally:
-            shared.leases.end_write(inode)
+        inode = operation.inode
+        await self._keep(client, await self._open(client, inode))
+        if self._has_changed(inode, (await client.attributes(inode)).data_version):
+            raise _conflict()
+        await client.set_attributes(replace(operation, keep_tail=False))
+        self._mtimes.pop(inode, None)
 
     def _check(self, change: Change, found: Found) -> None:
         """Raise ESTALE unless the operation finds what it has found before."""
@@ -308,6 +338,27 @@ class Repetition:
                 is_allowed = True
         if not is_allowed:
             raise _conflict()
+
+
+def _appended(entry: Entry) -> int:
+    """The file to which the entry appends; 0 for none."""
+    return entry.inode if isinstance(entry, Write) and entry.appends else 0
+
+
+def _with_appends_together(entries: Iterable[Entry]) -> list[Entry]:
+    """The kernel divides calls, and no other client's append may land between their parts."""
+    groups, growing = list[list[Entry]](), dict[int, list[Entry]]()
+    for entry in entries:
+        if (inode := _appended(entry)) in growing:
+            growing[inode].append(entry)
+            continue
+        groups.append([entry])
+        if inode:
+            growing[inode] = groups[-1]
+        elif not is_carrier(entry):
+            for inode in (entry.inode,) if isinstance(entry, Write) else _numbers(entry.found):
+                growing.pop(inode, None)
+    return [entry for group in groups for entry in group]
 
 
 def _numbers(found: Found) -> Iterable[int]:
