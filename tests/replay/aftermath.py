@@ -3,7 +3,6 @@
 import errno
 from functools import partial
 
-import pytest
 import trio
 
 from dfs.client.replay.repetition import Repetition
@@ -13,14 +12,14 @@ from dfs.messages.common import ROOT
 from master.state import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
-from tests.replay.scenes import EXCLUSIVE, LARGE, append, lock_and_leave, scene
+from tests.replay.scenes import EXCLUSIVE, LARGE, append, failing, lock_and_leave, scene
 from tests.simulation.taps import Taps
 
 
 async def fails(call, *arguments):
-    with pytest.raises(Failure) as raised:
+    with failing(errno.EIO):
         await call(*arguments)
-    assert raised.value.errno == errno.EIO, raised.value
+        raise AssertionError(f"it has succeeded: {call} {arguments}")
 
 
 async def remove_rescue_folders(s):
