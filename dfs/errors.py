@@ -50,6 +50,7 @@ IS_JUNCTION = "junction"  # as `detail`: the name leads to a volume of another s
 NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have that snapshot of it
 SAVED_ASIDE = "saved aside"  # as `detail`: a replay has left out a change (J14)
 INSUFFICIENT = "insufficient"  # as `detail`: the role of the credential does not allow it
+ONLY_S3 = "only S3"  # as `detail`: the file or its bucket takes that only through S3
 KEY_WITHHELD = "key withheld"  # as `detail`: the data is sound, but its key cannot be unwrapped
 
 RETRYABLE = frozenset(

@@ -31,6 +31,7 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 from dfs.client import Client
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
+from dfs.files.s3_rules import S3Rules
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -82,7 +83,6 @@ from fuse.own_keys import OwnKeys
 from fuse.past import Past, original
 from fuse.removals import Removals
 from fuse.root import Root
-from fuse.s3_versions import S3Versions
 from fuse.set_id_credentials import SetIdCredentials
 from fuse.sizes import Change
 from fuse.space import MountSpace
@@ -140,7 +140,7 @@ class Operations(pyfuse3.Operations):
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
         self._own_keys = OwnKeys(backend)
-        self._s3_versions = S3Versions(backend, root)
+        self._s3 = S3Rules(backend, root, for_backups=True), S3Rules(backend, root)  # by uid != 0
         self._name_races = NameRaces(backend, kernel_cache)
         self._past = Past(cast("Client", backend))  # no other backend has snapshots
         self._next_directory = 1
@@ -286,7 +286,6 @@ class Operations(pyfuse3.Operations):
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         read_only.check_inode(parent_inode)
-        await self._s3_versions.must_be_free_at(parent_inode, name, ctx.uid)
         self._removals.removing(ctx.pid)
         await self._files.note_locked_at(self._backend, parent_inode, name)
         await self._own_keys.vacating((parent_inode, name))
@@ -326,7 +325,6 @@ class Operations(pyfuse3.Operations):
             await self._must_be_real(parent_inode_new, name_new)
         old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
         for place in (old, new):
-            await self._s3_versions.must_be_free_at(*place, ctx.uid)
             await self._files.note_locked_at(self._backend, *place)
         caller = await callers.displacer_of(ctx, self._backend, old, new)
         operation = Rename(parent_inode_old, name_old, parent_inode_new, name_new, flags, caller)
@@ -381,7 +379,7 @@ class Operations(pyfuse3.Operations):
         operation = self._credentials.setting(operation)
         try:
             if operation.size_bytes is not None and not by_handle:
-                await self._s3_versions.must_be_free(inode, ctx.uid)
+                await self._s3[ctx.uid != 0].check_writing(inode)
             if callers.needs_groups(ctx, operation.mode, operation.gid):
                 groups = () if operation.gid is None else (operation.gid,)
                 caller = await callers.permitted_caller_of(ctx, self._backend, inode, *groups)
@@ -498,6 +496,7 @@ class Operations(pyfuse3.Operations):
         if not ctx.umask:
             permissions = await before_umask(self._backend, parent_inode, name, permissions)
         operation = Create(parent_inode, name, permissions, True, caller, ctx.umask)
+        await self._s3[ctx.uid != 0].check(operation)
         if name == NAMELESS:
             return await self._create_nameless(
                 replace(operation, name=b"", nameless=True), flags, ctx
@@ -678,6 +677,7 @@ class Operations(pyfuse3.Operations):
 
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
+        await self._s3[ctx.uid != 0].check(operation)
         try:
             return await self._backend.perform(operation)
         except Failure as failure:
@@ -771,8 +771,7 @@ class Operations(pyfuse3.Operations):
         truncates, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
         try:
             check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
-            if write or truncates:
-                await self._s3_versions.must_be_free(inode, ctx.uid)
+            await self._s3[ctx.uid != 0].check_opening(file, writes=write or truncates)
             if truncates:
                 await self._files.settle(inode)
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)

@@ -72,6 +72,8 @@ class Rewind:
     """Its methods raise Failure, above all `RefusedError`. `limit` is for a summary's lists."""
 
     def __init__(self, folder: Folder, target: Target, gateways: Gateways, *, limit: int) -> None:
+        if folder.files.client.rights is None:  # `gateways` keeps the versions of objects
+            folder = replace(folder, files=folder.files.as_s3())
         self._folder, self._target, self._gateways, self._limit = folder, target, gateways, limit
         self._files, self._client = folder.files, folder.files.client
         self._admitted = 0

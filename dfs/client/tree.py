@@ -21,7 +21,16 @@ from dfs.client import past
 from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
-from dfs.errors import INSUFFICIENT, IS_JUNCTION, Code, Failure, ignoring, os_failure, quoted
+from dfs.errors import (
+    INSUFFICIENT,
+    IS_JUNCTION,
+    ONLY_S3,
+    Code,
+    Failure,
+    ignoring,
+    os_failure,
+    quoted,
+)
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
@@ -56,6 +65,9 @@ def naming(path: bytes) -> Iterator[None]:
             raise refusal(errno.EREMOTE, quoted(path)) from None
         if error.detail == IS_JUNCTION:
             raise stays_mounted(quoted(path)) from None
+        if error.detail == ONLY_S3:
+            text = f"{quoted(path)}: {error.message.rpartition(': ')[2]}"
+            raise Failure(error.code, text, errno=error.errno, detail=ONLY_S3) from None
         if error.code is Code.ERRNO and error.detail != INSUFFICIENT:
             raise os_failure(error.errno, quoted(path)) from None
         raise

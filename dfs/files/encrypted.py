@@ -1,22 +1,26 @@
 """Detects whether a file has the ciphertext of an object that S3 has encrypted.
 
-Only the S3 gateway decrypts. Every other access method but a mount refuses such a file,
-so that nobody takes the ciphertext for the document. `dfs.gateway.s3.store.record` describes the
-attribute.
+Only the S3 gateway decrypts. Every other access method refuses such a file, so that nobody takes
+the ciphertext for the document. `dfs.gateway.s3.store.record` describes the attribute.
 """
 
 from __future__ import annotations
 
 import errno
 import zlib
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from dfs.client import OpenFile
-from dfs.errors import Code, Failure
-from dfs.files.user_files import Files, attribute_of
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import RECOVERY_JUMP
 from dfs.messages.common import ROOT, Attributes
+from dfs.runtime import Buffer
+
+if TYPE_CHECKING:
+    from dfs.files.user_files import Files
 
 RECORD = b"trusted.s3"
 BEGIN_BYTES = 16  # of the ciphertext, which the record has
@@ -36,11 +40,23 @@ class _Sealed(msgspec.Struct):
     begin: bytes = b""
 
 
-class _Record(msgspec.Struct):
+class Record(msgspec.Struct):
+    """The fields that count outside of S3."""
+
+    id: str = ""
+    bucket: str = ""
     inode: int = 0
     version: int = 0
     mtime_ns: int = 0
     sealed: _Sealed | None = None
+
+
+def decode(raw: bytes) -> Record:
+    """As for S3, an invalid record counts as empty."""
+    try:
+        return msgspec.json.decode(raw, type=Record) if raw else Record()
+    except msgspec.MsgspecError:
+        return Record()
 
 
 def is_as_recorded(file: Attributes, inode: int, version: int, mtime_ns: int) -> bool:
@@ -60,21 +76,29 @@ def is_plain(begin: bytes, sample: bytes) -> bool:
     return not sample or is_text or len(zlib.compress(sample)) < len(sample)
 
 
+async def has_ciphertext(
+    record: Record, file: Attributes, read: Callable[[int, int], Awaitable[Buffer]]
+) -> bool:
+    """`read` takes an offset and a length. It is called only if the record does not tell."""
+    if record.sealed is None or not file.size_bytes:
+        return False
+    if is_as_recorded(file, record.inode, record.version, record.mtime_ns):
+        return True
+    return not is_plain(record.sealed.begin, bytes(await read(0, SAMPLE_BYTES)))
+
+
 async def record_if_encrypted(files: Files, file: Attributes, opened: OpenFile | None) -> bytes:
     """Return S3's record if the file has ciphertext, else b"". It is opened if that is needed."""
-    raw = await attribute_of(files.client, file.inode, RECORD, ROOT) or b""
-    try:
-        record = msgspec.json.decode(raw, type=_Record) if b'"sealed"' in raw else _Record()
-    except msgspec.MsgspecError:
-        return b""  # as for S3, an invalid record counts as empty
-    if record.sealed is None or not file.size_bytes:
-        return b""
-    if is_as_recorded(file, record.inode, record.version, record.mtime_ns):
-        return raw
-    source = opened or await files.open(file.inode)
-    try:
-        sample = bytes(await source.read(0, SAMPLE_BYTES))
-    finally:
-        if opened is None:
-            await files.discard(0, b"", source)
-    return b"" if is_plain(record.sealed.begin, sample) else raw
+
+    async def read(offset: int, length_bytes: int) -> Buffer:
+        source = opened or await files.open(file.inode)
+        try:
+            return await source.read(offset, length_bytes)
+        finally:
+            if opened is None:
+                await files.discard(0, b"", source)
+
+    raw = b""
+    with ignoring(errno.ENODATA):
+        raw = await files.client.get_xattr(file.inode, RECORD, ROOT)
+    return raw if b'"sealed"' in raw and await has_ciphertext(decode(raw), file, read) else b""

@@ -52,6 +52,7 @@ async def restore(
             raise os_failure(errno.EISDIR if stat.S_ISDIR(old.mode) else errno.EEXIST)
         if old is not None:
             require(old, files.caller, WRITE, name)
+            await files.s3_rules.check_version(old.inode)
         return FinalName(name, old)
 
     try:
@@ -60,7 +61,8 @@ async def restore(
             await _rewrite(files, version, old)
             await _take_attributes(files, frozen, old.inode, old, records)
         else:
-            async with await NewFile.begin(files, directory, 0o600, replaces=True) as new:
+            writer = files.as_s3() if version.record else files  # a bucket may need ciphertext
+            async with await NewFile.begin(writer, directory, 0o600, replaces=True) as new:
                 made = new.attributes
                 protection = await protection_in(files.client, frozen, shard_of(directory))
                 await version.copy_to(new.file)

@@ -87,7 +87,7 @@ class NewFile:
         if is_long:
             caller, name = await files.acting(directory, CHANGE), b""
             create = Create(directory, name, first, True, caller, files.umask, nameless=True)
-            file = await files.client.create_file(create)
+            file = await files.create_file(create)
         else:
             name = await namer(directory) if namer else files.temporary_name()
             name, file = await files.create(directory, first, name)

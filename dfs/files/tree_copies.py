@@ -74,7 +74,7 @@ class TreeCopier(TreeCopy):
         return made.inode
 
     async def _copy_file(self, item: Item, create: Create) -> Attributes:
-        new = await self.files.client.create_file(create)
+        new = await self.files.create_file(create)
         try:
             await self.keep_class(item, new.attributes)
             if item.attributes.size_bytes:

@@ -100,6 +100,8 @@ async def must_remove(files: Files, items: Sequence[Item]) -> None:
         is_fixed = (above.flags | item.attributes.flags) & flags.FIXED
         if is_fixed or sticky_forbids(above, item.attributes, files.caller):
             raise os_failure(errno.EPERM)
+        if not item.is_folder and not item.is_hidden:
+            await files.s3_rules.check_version(item.attributes.inode)
 
 
 def must_be_older(items: Sequence[Item], time_ns: int) -> None:

@@ -21,6 +21,7 @@ from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, Refusal, ignoring, os_failure
 from dfs.files._walk import bottom_up
+from dfs.files.s3_rules import S3Rules
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -129,6 +130,8 @@ class Files:
     for how long the trash has a file that `give_name` replaces.
     """
 
+    is_s3 = False  # whether it may do what `dfs.files.s3_rules` leaves to S3
+
     def __init__(
         self,
         env: Env,
@@ -146,7 +149,19 @@ class Files:
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
-        return Files(self.env, self.client, self.caller, self.umask, keep=self.keep)
+        files = Files(self.env, self.client, self.caller, self.umask, keep=self.keep)
+        files.is_s3 = self.is_s3
+        return files
+
+    def as_s3(self) -> Files:
+        """A copy for work that sees to versions and encryption itself."""
+        other = copy.copy(self)
+        other.is_s3 = True
+        return other
+
+    @property
+    def s3_rules(self) -> S3Rules:
+        return S3Rules(self.client, self.client.root_inode)
 
     def as_user(self, caller: Credentials) -> Files:
         """A copy that goes on with the same steps on behalf of another user."""
@@ -162,7 +177,15 @@ class Files:
 
     async def perform(self, operation: Operation) -> Answer:
         """Carry out a change. It is committed with the following ones."""
+        if not self.is_s3:
+            await self.s3_rules.check(operation)
         return await self.client.perform(operation, session=self._session)
+
+    async def create_file(self, operation: Create) -> OpenFile:
+        """Like `perform`, and the file stays open for writing."""
+        if not self.is_s3:
+            await self.s3_rules.check(operation)
+        return await self.client.create_file(operation)
 
     async def commit(self) -> None:
         """Return when all changes are committed. Raises Failure if any of them may be lost."""
@@ -276,9 +299,7 @@ class Files:
         """Create a file with that hidden name, or a new one. `give_name` gives it the final one."""
         name = name or self.hidden_name()
         caller = await self.acting(directory, CHANGE)
-        file = await self.client.create_file(
-            Create(directory, name, mode, True, caller, self.umask)
-        )
+        file = await self.create_file(Create(directory, name, mode, True, caller, self.umask))
         if caller is not self.caller:
             await self.give(file.inode, self.caller.uid, self.caller.gid)
         return name, file

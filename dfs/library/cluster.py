@@ -26,6 +26,7 @@ from dfs.files import trees
 from dfs.files._removal import Removal
 from dfs.files.copying import Copier
 from dfs.files.leftovers import Leftovers
+from dfs.files.s3_rules import S3Rules
 from dfs.files.user_files import Files
 from dfs.library import cluster_handles, cluster_history
 from dfs.library.access import Access, acting_user, current_umask
@@ -266,4 +267,5 @@ class ClusterBackend:
 
     async def _do(self, operation: Operation, path: bytes) -> None:
         with naming(path):
+            await S3Rules(self._client, self._client.root_inode).check(operation)
             await self._client.perform(operation)

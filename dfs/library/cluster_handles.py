@@ -119,7 +119,7 @@ async def open_in_place(access: Access, path: bytes, flags: OpenFlags) -> InPlac
         create = Create(place.parent, place.name, 0o666, True, caller, access.umask)
         try:
             with naming(path):
-                return InPlace(files, await access.client.create_file(create), path)
+                return InPlace(files, await files.create_file(create), path)
         except Failure as failure:
             if flags.exclusive or not is_errno(failure, errno.EEXIST):
                 raise
@@ -129,6 +129,7 @@ async def open_in_place(access: Access, path: bytes, flags: OpenFlags) -> InPlac
     if found.flags & FIXED:
         raise os_failure(errno.EPERM, quoted(path))
     with naming(path):
+        await files.s3_rules.check_writing(found.inode)
         handle = InPlace(
             files, await access.client.open_file(found.inode, caller, write=True), path
         )

@@ -106,6 +106,8 @@ async def _restore_lost(session: Access, path: bytes, id: int) -> None:
     for one in await can.versions(path):
         if one.lost.id == id:
             place = await Restore(session.client, session.caller).place_for(one)
+            with naming(path):
+                await files_of(session).s3_rules.check_removal(place.parent, place.name)
             await can.bring_back(one, place, replaces=True)
             return
     raise os_failure(errno.ENOENT, f"{quoted(path)}: version {id}")

@@ -256,7 +256,7 @@ class ClusterSide:
         if stat.S_ISDIR(found.mode):
             raise os_failure(errno.EEXIST, quoted(place.path))
         with naming(place.path):
-            await self._client.perform(Unlink(place.parent, place.name, self._session.caller))
+            await self._files().perform(Unlink(place.parent, place.name, self._session.caller))
 
 
 class ClusterSource:

@@ -33,7 +33,7 @@ class Side(InShard):
 
     def files(self) -> Files:
         """Return a context for steps that belong together."""
-        return Files(self.client.shared.env, self.client, ROOT, umask=0)
+        return Files(self.client.shared.env, self.client, ROOT, umask=0).as_s3()
 
     async def folder(self, source: int, *names: str) -> int:
         """Return the folder of that volume's move, or one in it. It is made if it is missing."""

@@ -171,7 +171,7 @@ class Mover:
         target, env = await Side.of(router, record.shard), router.shared.env
         numbers = await checks.class_numbers(source.client, target.client)
         skipped = await _uploads_in(source.client)
-        files = Files(env, router, ROOT, umask=0)
+        files = Files(env, router, ROOT, umask=0).as_s3()
         copier = ShardCopier(files, numbers, skipped, progress or Progress())
         return cls(router, record, source, target, copier)
 

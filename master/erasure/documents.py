@@ -111,7 +111,7 @@ class Folders:
     def __init__(self, env: Env, client: Client, history: History) -> None:
         self.client, self.history = client, history
         self.records = Records(client, is_strict=True)
-        self.files = Files(env, client, ROOT, lasts=True)
+        self.files = Files(env, client, ROOT, lasts=True).as_s3()
 
     def of(self, folder: str, leaf: str = "") -> Documents[Any]:
         return self.records.documents(folder, leaf)

@@ -8,14 +8,11 @@ import json
 from datetime import UTC, datetime
 
 import pytest
-from pyfuse3 import FUSEError
 
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.auth._policy.parser import parse
-from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from fuse.s3_versions import S3Versions
-from tests.access.rig import VERSIONED, simulated
+from tests.access.rig import simulated
 from tests.gateway.web.site import ANN
 from tests.support.s3_keys import DENIED, OK, field, policy_of, statement
 
@@ -208,29 +205,3 @@ def test_a_statement_that_asks_for_nothing_is_no_fault(changes, is_fine_as_deny)
     for effect, is_fine in ("Allow", True), ("Deny", is_fine_as_deny):
         one = statement("s3:GetObject", "box/*", effect=effect, Principal="*") | changes
         assert (not parse(json.loads(policy_of(one)), "box").faults) == is_fine
-
-
-@simulated
-async def test_a_version_id_never_gives_other_bytes(rig):
-    await rig.do("PUT", "/box?versioning", VERSIONED)
-    id_ = (await rig.do("PUT", "/box/k", b"first")).headers["x-amz-version-id"]
-    inode, mounted = (await rig.find("/s3/box/k")).inode, S3Versions(rig.client, ROOT_INODE)
-    with pytest.raises(FUSEError):
-        await mounted.must_be_free(inode, ANN.uid)
-    file = await rig.client.open_file(inode, ROOT, write=True)
-    await file.write(0, b"other")
-    await file.close()
-    await mounted.must_be_free(inode, ANN.uid)
-    assert id_.encode() not in (await rig.do("GET", "/box?versions")).body
-    await rig.do("PUT", "/box/k", b"third")
-    assert await rig.ann.tries("GET", f"/box/k?versionId={id_}") == "NoSuchVersion"
-    assert (await rig.do("GET", "/box/k?versionId=null")).body == b"other"
-
-
-@simulated
-async def test_the_files_of_a_removed_bucket_are_ordinary_ones(rig):
-    await rig.do("PUT", "/box?versioning", VERSIONED)
-    await rig.do("PUT", "/box/k", b"first")
-    await rig.buckets.documents.remove("box")
-    inode = (await rig.find("/s3/box/k")).inode
-    await S3Versions(rig.client, ROOT_INODE).must_be_free(inode, ANN.uid)

@@ -6,7 +6,7 @@ import errno
 import logging
 
 from dfs.daemon.memory_budget import OverloadedError
-from dfs.errors import Code, Failure
+from dfs.errors import ONLY_S3, Code, Failure
 from dfs.files.encrypted import EncryptedError
 from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
@@ -89,6 +89,8 @@ def of_failure(failure: Failure) -> WebError:
         return WebError(415, "no_preview", "The server lacks a library.", "Its log names it.")
     if isinstance(failure, EncryptedError):
         return WebError(409, "special", "S3 has encrypted this file.", "Download it through S3.")
+    if failure.detail == ONLY_S3:
+        return WebError(403, "forbidden", "Only S3 can do that in this bucket.", "Use S3.")
     is_errno = failure.code is Code.ERRNO or failure.errno == errno.ENOSPC  # also from a disk
     if is_errno and failure.errno in _OF_ERRNO:
         return WebError(*_OF_ERRNO[failure.errno])

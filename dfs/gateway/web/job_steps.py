@@ -374,6 +374,7 @@ class Work:
         self, history: History, version: InTrash, callers: Sequence[Credentials], place: JobTarget
     ) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
+        await self._writer(place).s3_rules.check_removal(place.folder.inode, place.name)
         first = await self._beside(place) if is_folder else place
         since_ns = await history.since_ns()
         asked = [

@@ -17,7 +17,7 @@ from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.store.files import RECORD
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes, SetXattr
-from tests.gateway.s3.conftest import Client, Site
+from tests.gateway.s3.conftest import USERS, Client, Site
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.support.s3_payloads import DATA, WAYS, to_read
 
@@ -213,3 +213,26 @@ def test_copies_and_backups_of_a_mount(site: Site, alice: Client, bucket: str, w
     for key in ("copied", "with-a-new-time", "back/in/k", "by-dfs", "plain"):
         read = site.client("alice", gateway=1).get_object(Bucket=bucket, Key=key, **to_read(way))
         assert read["Body"].read() == DATA, key
+
+
+@pytest.mark.mount
+def test_a_mount_spoils_no_object(site: Site, alice: Client, bucket: str) -> None:
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    alice.put_bucket_encryption(
+        Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [default]}
+    )
+    alice.put_object(Bucket=bucket, Key="k", Body=DATA)
+    alice.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    alice.put_object(Bucket=bucket, Key="v", Body=DATA)
+
+    def refuses(line: str, uid: int) -> bool:
+        top = site.mount / "s3" / bucket
+        done = subprocess.run(line, shell=True, cwd=top, user=uid, capture_output=True)
+        return b"Operation not permitted" in done.stderr
+
+    of_all = "echo more >>k", "echo new >v", "rm v", "mv v w", "mv k v"
+    for line in (*of_all, "cat k", "echo plain >new", "mkdir new"):
+        assert refuses(line, USERS["alice"]), line
+    assert all(refuses(line, 0) for line in of_all)
+    for key in "kv":
+        assert alice.get_object(Bucket=bucket, Key=key)["Body"].read() == DATA

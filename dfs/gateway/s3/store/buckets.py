@@ -49,7 +49,7 @@ from dfs.gateway.s3.auth.mount_access import (
     permissions,
 )
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _access_settings, directories
+from dfs.gateway.s3.store import _access_settings, _encrypting, directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store._charges import Charges
@@ -320,6 +320,8 @@ class Buckets:
         while known is not None:
             bucket = known
             await self._let_in(bucket)
+            encrypts = _encrypting.CONFIGURATION in bucket.settings
+            await _encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=encrypts)
             known = await self.documents.read(bucket.name)
             if known == bucket:
                 return
@@ -439,6 +441,7 @@ class Buckets:
         if not await self._has_directory(bucket):
             return
         await self.charges.clear(bucket.section)
+        await _encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=False)
         cache_s = bucket.settings.get(_CACHE_SETTING, 0)
         await CacheLimits(self._env, self._client).note_shortened(bucket.directory, old_s=cache_s)
         if not bucket.as_mounted:

@@ -15,6 +15,7 @@ import stat
 from dfs.client import Client
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.gateway.s3.auth.mount_access import WRITES
+from dfs.gateway.s3.store import _encrypting
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import HIDDEN, Files, is_errno
 from dfs.gateway.s3.store.record import Record
@@ -66,6 +67,7 @@ async def _make(files: Files, at: int, name: bytes, top: Attributes) -> None:
         if is_owners and made.uid != top.uid:
             await files.give(made.inode, top.uid, top.gid)
         await files.set_record(made.inode, Record(implicit=True).encode())
+        await _encrypting.inherit(files, at, made.inode)
         await files.show(at, hidden, name)
     except Failure as failure:
         with files.clearing_up():

@@ -6,8 +6,8 @@ The kinds are:
     aws:kms     a data key of the key id that the client names, (`data_keys`). Without an id,
                 and in objects of earlier releases, a secret made from the cluster's and the id
 
-A bucket may have a default for requests that do not ask for encryption. On a mount an encrypted
-object is a file with the encrypted bytes.
+A bucket may have a default for requests that do not ask for encryption. An encrypted object is a
+file with the encrypted bytes, which `dfs.files.s3_rules` guards.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from typing import Any
 from dfs.gateway.s3 import checksums, xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store._encrypting import CONFIGURATION as CONFIGURATION
 from dfs.gateway.s3.store.cipher import CUSTOMER, NAMED, OURS, Sealed, Sealer, Secret
 from dfs.gateway.s3.store.cipher import NAMELESS as NAMELESS
 
-CONFIGURATION = "ServerSideEncryptionConfiguration"
 HEADER = "x-amz-server-side-encryption"
 KEY_ID = f"{HEADER}-aws-kms-key-id"
 KEY_BYTES, NONCE_BYTES, CHECK_BYTES = 32, 16, 8

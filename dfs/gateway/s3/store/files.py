@@ -32,6 +32,7 @@ from dfs.namespace.queries import Listed
 class Files(user_files.Files):
     """The cluster's files as one user of S3 may use them."""
 
+    is_s3 = True
     # The owner of the directories that are open because S3's rules have decided. None: the file
     # system decides.
     owner: int | None = None

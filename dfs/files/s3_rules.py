@@ -1,0 +1,162 @@
+"""What only S3 may do with the files of a bucket. Mounts, gateways and commands all ask here.
+
+- The current version of an object is the file itself, and only S3 keeps it when it is replaced. So
+  nobody else changes its bytes or takes its name away.
+- Only S3 decrypts. So nobody else reads an encrypted object, or writes into it.
+- Only S3 encrypts. So nobody else adds files to a bucket that encrypts by default. Each directory
+  of such a bucket has the attribute `ENCRYPTS`, so that no check needs a lease on what lies above.
+
+Root on a mount makes and restores backups. It reads ciphertext, adds files, and changes copies of
+objects, but not the files that S3 itself has written.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from typing import Protocol
+
+from dfs.errors import ONLY_S3, Code, Failure, ignoring
+from dfs.files.encrypted import RECORD, Record, decode, has_ciphertext, is_as_recorded
+from dfs.layout import ROOT_INODE
+from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.operations import (
+    Create,
+    CreateSmallFile,
+    MakeDirectory,
+    MakeLink,
+    MakeNode,
+    Operation,
+    Rename,
+    RenameFlags,
+    Unlink,
+)
+from dfs.namespace.paths import HIDDEN
+from dfs.runtime import Buffer
+
+ENCRYPTS = b"trusted.dfs.encrypting-bucket"
+
+
+class Source(Protocol):
+    """A client, or the backend of a mount."""
+
+    def known_name(self, directory: int, name: bytes) -> int | None: ...
+
+    def known_xattr(self, inode: int, name: bytes) -> bytes | None: ...
+
+    async def lookup(self, parent: int, name: bytes) -> Attributes: ...
+
+    async def attributes(self, inode: int) -> Attributes: ...
+
+    async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes: ...
+
+
+class Opened(Protocol):
+    @property
+    def inode(self) -> int: ...
+
+    @property
+    def attributes(self) -> Attributes: ...
+
+    async def read(self, offset: int, length_bytes: int, /) -> Buffer: ...
+
+
+def _only_s3(text: str) -> Failure:
+    return Failure(Code.ERRNO, text, errno=errno.EPERM, detail=ONLY_S3)
+
+
+class S3Rules:
+    """The checks raise EPERM. `root` is the top directory that the source shows."""
+
+    def __init__(self, source: Source, root: int, *, for_backups: bool = False) -> None:
+        self._source, self._root, self._for_backups = source, root, for_backups
+
+    async def check(self, operation: Operation) -> None:
+        """Check a change of names."""
+        match operation:
+            case Create() | CreateSmallFile() | MakeDirectory() | MakeNode() | MakeLink():
+                await self.check_adding(operation.parent)
+            case Unlink():
+                await self.check_removal(operation.parent, operation.name)
+            case Rename():
+                await self.check_removal(operation.parent, operation.name)
+                if operation.flags != RenameFlags.NOREPLACE:
+                    await self.check_removal(operation.new_parent, operation.new_name)
+                if operation.parent != operation.new_parent and not self._for_backups:
+                    await self._check_crossing(operation)
+
+    async def check_adding(self, directory: int) -> None:
+        if not self._for_backups and await self._attribute(directory, ENCRYPTS):
+            raise _only_s3("the bucket encrypts by default, so upload through S3")
+
+    async def check_removal(self, directory: int, name: bytes) -> None:
+        if not name.startswith(HIDDEN) and (inode := await self._inode_at(directory, name)):
+            await self.check_version(inode)
+
+    async def check_version(self, inode: int) -> None:
+        """Refuse a file that is a version of an object."""
+        record = await self._record(inode)
+        if not record.id or not stat.S_ISREG((file := await self._source.attributes(inode)).mode):
+            return
+        if _is_intact(record, file) and await self._may_exist(record.bucket):
+            raise _only_s3("it is a version of an object, so change or remove it through S3")
+
+    async def check_writing(self, inode: int) -> None:
+        """Check a change of a file's bytes."""
+        await self.check_version(inode)
+        record = await self._record(inode)
+        if record.sealed is not None and _is_intact(record, await self._source.attributes(inode)):
+            raise _only_s3("it is encrypted by S3, so replace it as a whole")
+
+    async def check_opening(self, file: Opened, *, writes: bool) -> None:
+        """For mounts. The other ways in read through `dfs.files.content.Version`."""
+        if writes:
+            await self.check_writing(file.inode)
+        elif not self._for_backups:
+            if await has_ciphertext(await self._record(file.inode), file.attributes, file.read):
+                raise _only_s3("it is encrypted by S3, so download it through S3")
+
+    async def _check_crossing(self, move: Rename) -> None:
+        """Nothing enters a bucket that encrypts, and no directory leaves it with its mark."""
+        old, new = [await self._attribute(at, ENCRYPTS) for at in (move.parent, move.new_parent)]
+        if bool(old) == bool(new):
+            return
+        await self.check_adding(move.new_parent)
+        moved = await self._inode_at(move.parent, move.name)
+        if move.flags == RenameFlags.EXCHANGE or (moved and await self._attribute(moved, ENCRYPTS)):
+            raise _only_s3("the bucket encrypts by default, so move its objects through S3")
+
+    async def _record(self, inode: int) -> Record:
+        record = decode(await self._attribute(inode, RECORD))
+        return Record() if self._for_backups and record.inode != inode else record
+
+    async def _attribute(self, inode: int, name: bytes) -> bytes:
+        if (known := self._source.known_xattr(inode, name)) is not None:
+            return known
+        with ignoring(Code.ERRNO):  # the operation itself says what is wrong
+            return await self._source.get_xattr(inode, name, ROOT)
+        return b""
+
+    async def _inode_at(self, directory: int, name: bytes) -> int:
+        """Return 0 for none."""
+        if (known := self._source.known_name(directory, name)) is not None:
+            return known
+        with ignoring(Code.ERRNO):
+            return (await self._source.lookup(directory, name)).inode
+        return 0
+
+    async def _may_exist(self, bucket: str) -> bool:
+        """A volume's client cannot tell, and older records name no bucket."""
+        if self._root != ROOT_INODE or not bucket:
+            return True
+        at = ROOT_INODE
+        for name in (HIDDEN, b"buckets", os.fsencode(bucket)):
+            if not (at := await self._inode_at(at, name)):
+                return False
+        return True
+
+
+def _is_intact(record: Record, file: Attributes) -> bool:
+    """Of a copy that is not known, so it counts as intact."""
+    return record.inode != file.inode or is_as_recorded(file, file.inode, record.version, 0)
