@@ -2,7 +2,8 @@
 
 A snapshot keeps the permissions of its time, so that a restore brings them back. They are one
 condition, and `as_now` adds the other. Every way into a snapshot passes each file and directory on
-its path through it. `master.history._private` does the same for the trash.
+its path through it. An inode that still has its name is judged by its present row. Any other is
+judged by the leader, with the check that also serves the trash (`master.history._private`).
 
 The present is read under ordinary leases, so a `chmod` counts as soon as it has returned.
 """
@@ -18,12 +19,13 @@ from msgspec.structs import replace
 
 from dfs.client.snapshot_names import name_of
 from dfs.errors import Failure, ignoring
-from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.common import Attributes, Credentials
 from dfs.messages.names import GetNames, Names
-from dfs.messages.trash import ListLost, LostNames
+from dfs.messages.trash import Judged, JudgePast
 from dfs.namespace import rights
 from dfs.namespace.permissions import EXECUTE, READ, may, still_allows
-from dfs.namespace.snapshot_inodes import is_history, is_listing, present_of
+from dfs.namespace.snapshot_inodes import in_slot, is_history, is_listing, present_of, slot_of
+from dfs.upgrade.levels import CLOSED_PAST
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -71,52 +73,36 @@ async def as_now(client: Client, caller: Credentials, then: Attributes) -> Attri
 
 
 async def _lost_permissions(client: Client, caller: Credentials, then: Attributes) -> int:
-    later = await _later_states(client, caller, then)
-    if later is None:
-        return READ | EXECUTE
-    if not stat.S_ISDIR(then.mode):
-        return 0 if all(still_allows(one, caller, READ) for one in later) else READ | EXECUTE
-    wants = READ, EXECUTE
-    return sum(want for want in wants if not all(still_allows(one, caller, want) for one in later))
+    kept = await _kept_permissions(client, caller, then)
+    if stat.S_ISDIR(then.mode):
+        return (READ | EXECUTE) & ~kept
+    return 0 if kept & READ else READ | EXECUTE
 
 
-async def _later_states(
-    client: Client, caller: Credentials, then: Attributes
-) -> list[Attributes] | None:
-    """Return what has become of an inode; None if it has moved out of the caller's reach."""
+async def _kept_permissions(client: Client, caller: Credentials, then: Attributes) -> int:
     inode, place = present_of(then.inode), client.shared.past_places.get(then.inode)
     named = await _unless_gone(client.lookup(*place)) if place else None
     if named is not None and named.inode == inode:
-        return [named]
+        return _allowed_by(named, caller)
     now = await _unless_gone(client.attributes(inode))
-    living = [now] if now is not None and now.nlink else []
-    if place is None or caller.uid == (living or [then])[0].uid:
-        return living
-    kept = await _in_trash(client, caller, place)
-    own = [one for one in kept if one.inode == inode]
-    if living and not own:
-        return living if await _reaches(client, caller, living[0], place[0]) else None
-    return [*living, *own, *_successors(then, kept, named)]
+    living = now if now is not None and now.nlink else None
+    if now and caller.uid == now.uid:
+        return READ | EXECUTE
+    kept, is_in_trash = _allowed_by(now, caller) if now else READ | EXECUTE, False
+    if (await client.client_of(inode)).level >= CLOSED_PAST:
+        directory = in_slot(slot_of(then.inode), place[0]) if place else then.inode
+        name = place[1] if place else b""
+        asked = JudgePast(then.inode, then.mode, then.uid, directory, name, then.ctime_ns, caller)
+        judged = await client.cluster_call(asked, Judged)
+        is_in_trash = judged.is_kept
+        kept &= judged.permissions if is_in_trash or not living else READ | EXECUTE
+    if living and place and not is_in_trash:
+        return kept if await _reaches(client, caller, living, place[0]) else 0
+    return kept
 
 
-async def _in_trash(
-    client: Client, caller: Credentials, place: tuple[int, bytes]
-) -> list[Attributes]:
-    """Return what was lost under a name, the oldest first."""
-    asker = ROOT if client.rights is None else caller
-    asked = ListLost(place[0], asker, place[1], with_attributes=True)
-    with ignoring(errno.ENOENT):
-        lost = (await client.cluster_call(asked, LostNames)).lost
-        return [one.attributes for one in lost if one.attributes is not None]
-    return []
-
-
-def _successors(
-    then: Attributes, kept: list[Attributes], named: Attributes | None
-) -> list[Attributes]:
-    """Editors save a file as another inode, and a later `chmod` reaches only the last one."""
-    last = kept[-1:] if named is None else [named]
-    return [one for one in last if stat.S_IFMT(one.mode) == stat.S_IFMT(then.mode)]
+def _allowed_by(now: Attributes, caller: Credentials) -> int:
+    return sum(want for want in (READ, EXECUTE) if still_allows(now, caller, want))
 
 
 async def _reaches(client: Client, caller: Credentials, moved: Attributes, before: int) -> bool:

@@ -113,9 +113,10 @@ class S3Rules:
         """For mounts. The other ways in read through `dfs.files.content.Version`."""
         if writes:
             await self.check_writing(file.inode)
-        elif not self._for_backups:
-            if await has_ciphertext(await self._record(file.inode), file.attributes, file.read):
-                raise _only_s3("it is encrypted by S3, so download it through S3")
+            return
+        record = None if self._for_backups else await self._record(file.inode)
+        if record and await has_ciphertext(record, file.attributes, file.read):
+            raise _only_s3("it is encrypted by S3, so download it through S3")
 
     async def _check_crossing(self, move: Rename) -> None:
         """Nothing enters a bucket that encrypts, and no directory leaves it with its mark."""

@@ -70,6 +70,7 @@ _VOLUME_AT_MASTERS = (
     trash.BringBack,
     trash.FindLosses,
     trash.GetKeep,
+    trash.JudgePast,
     trash.ListEmptied,
     trash.ListLost,
     trash.RestorePage,

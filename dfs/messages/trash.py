@@ -1,6 +1,6 @@
 """The trash: what users ask the leader about lost names.
 
-Wire ids 260 to 269, 335, 337, 338 and 400 to 409.
+Wire ids 260 to 269, 335, 337, 338, 400 to 409, and 1720 to 1724.
 `master.state.trash` explains what is kept, and for how long.
 """
 
@@ -46,6 +46,7 @@ class ListLost(Message, tag=260):
     since_ns: int = 0
     place: int = 0
     with_attributes: bool = False  # leaders before 0.16.0 ignore it
+    above_ns: int = 0  # a router fills it in with `Sighted.closed_until_ns` of the junction
 
 
 class ListEmptied(Message, tag=400):
@@ -57,6 +58,7 @@ class ListEmptied(Message, tag=400):
     directory: int
     caller: Credentials
     after: bytes = b""
+    above_ns: int = 0  # as in `ListLost`
 
 
 class LostName(Message, tag=261):
@@ -152,6 +154,7 @@ class BringBack(Message, tag=263):
     in_place: bool = False
     below: int = 0
     since_ns: int = 0
+    above_ns: int = 0  # as in `ListLost`
 
 
 class BroughtBack(Message, tag=264):
@@ -217,6 +220,7 @@ class RestorePage(Message, tag=402):
     earliest_ns: int = 0
     hints: tuple[NameHint, ...] | None = None
     asked_ns: int = 0
+    above_ns: int = 0  # as in `ListLost`
 
 
 class Why(enum.IntEnum):
@@ -296,6 +300,44 @@ class ShowLost(Message, tag=335):
     name: bytes
     id: int
     caller: Credentials
+    above_ns: int = 0  # as in `ListLost`
+
+
+class JudgePast(Message, tag=1721):
+    """What may the caller still do with an inode that has left its name? Answers `Judged`.
+
+    From level 22 on. `inode` and `directory` are those of a snapshot, and `since_ns` is the inode's
+    last change before that.
+    """
+
+    inode: int
+    mode: int
+    uid: int
+    directory: int
+    name: bytes
+    since_ns: int
+    caller: Credentials
+
+
+class Judged(Message, tag=1722):
+    """`permissions` has READ and EXECUTE. `is_kept`: the trash has the inode under that name."""
+
+    permissions: int
+    is_kept: bool
+
+
+class GetSight(Message, tag=1723):
+    """Until when was a directory closed to the caller? From level 22 on. Answers `Sighted`."""
+
+    directory: int
+    caller: Credentials
+
+
+class Sighted(Message, tag=1724):
+    """`top` is the directory above it that lies in the shard's root; 0 if that is not known."""
+
+    closed_until_ns: int
+    top: int
 
 
 class EmptyTrash(Message, tag=265):

@@ -279,10 +279,12 @@ _classify(
     below=INODE,
     since_ns=MOMENT,
     place=INODE,
+    above_ns=MOMENT,
 )
-_classify(trash.ListEmptied, **_TRASH, after=NAME)
+_classify(trash.ListEmptied, **_TRASH, after=NAME, above_ns=MOMENT)
+_classify(trash.JudgePast, **_TRASH, inode=INODE, mode=SMALL, uid=SMALL, name=NAME, since_ns=MOMENT)
 _classify(trash.FindLosses, top=INODE, after=NUMBER)
-_classify(trash.ShowLost, **_TRASH, name=NAME, id=NUMBER)
+_classify(trash.ShowLost, **_TRASH, name=NAME, id=NUMBER, above_ns=MOMENT)
 _classify(trash.GetKeep, directory=INODE)
 _classify(
     trash.BringBack,
@@ -297,6 +299,7 @@ _classify(
     keep=KEEP,
     below=INODE,
     since_ns=MOMENT,
+    above_ns=MOMENT,
 )
 _STEP = _classify(
     trash.RestoreStep,
@@ -319,6 +322,7 @@ _classify(
     since_ns=MOMENT,
     earliest_ns=MOMENT,
     asked_ns=MOMENT,
+    above_ns=MOMENT,
 )
 
 _REWOUND = _many(INODE, _rewind.FILES_MAX)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from dfs.errors import Failure
 from dfs.messages.snapshots import CreateSnapshot, Creating, Snapshot, Snapshots
-from dfs.messages.trash import BringBack, FindLosses, Kept, ListLost, Losses, RestorePage
+from dfs.messages.trash import BringBack, FindLosses, JudgePast, Kept, ListLost, Losses, RestorePage
 from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
 from dfs.namespace.refusals import refusal
@@ -61,9 +61,10 @@ class HistoryRules:
         self._space = space
 
     def look(self, scope: Scope, _: Handler, request: Request) -> Any:
-        """`ListLost`, `ListEmptied` and `ShowLost`."""
+        """`ListLost`, `ListEmptied`, `ShowLost` and `JudgePast`."""
         message = request.message
-        others = (message.below, message.place) if isinstance(message, ListLost) else ()
+        others = [message.below, message.place] if isinstance(message, ListLost) else []
+        others += [message.inode] if isinstance(message, JudgePast) else []
         self._check(scope, request, message.directory, *filter(None, others))
         return self._answer(scope, request)
 

@@ -111,7 +111,8 @@ class VolumeAccess:
             **dict.fromkeys((locks.InheritLocks, remains.Inherit), self._holdings.inherit_locks),
             remains.DropRemains: _pass_on,
             **dict.fromkeys(
-                (trash.ListLost, trash.ListEmptied, trash.ShowLost), self._history.look
+                (trash.ListLost, trash.ListEmptied, trash.ShowLost, trash.JudgePast),
+                self._history.look,
             ),
             **dict.fromkeys((trash.BringBack, trash.RestorePage), self._history.restore),
             trash.FindLosses: history.find_losses,

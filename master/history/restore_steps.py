@@ -90,7 +90,13 @@ class StepWork:
         if directory is None or not directory.nlink:
             self.missing.append(Missing(b"", Why.REFUSED, errno.ENOENT))
             return [], None
-        self._sight = sight(self.tables, self.asked.caller, step.directory, step.source)
+        self._sight = sight(
+            self.tables,
+            self.asked.caller,
+            step.directory,
+            step.source,
+            above_ns=self.asked.above_ns,
+        )
         tree = Restored(*step.tree) if len(step.tree) == len(Restored._fields) else None
         scope = Scope(tree, self.asked.since_ns, self.asked.removed_only)
         plan = self._plan_names if step.phase == Phase.NAMES else self._plan_entries

@@ -74,7 +74,7 @@ class Restores:
         asked: BringBack = request.message
         versions = trash.of_name(self._tables, asked.directory, asked.name)
         holders = (asked.directory,) if asked.name else (asked.directory, asked.to_directory)
-        visible = sight(self._tables, asked.caller, *holders)
+        visible = sight(self._tables, asked.caller, *holders, above_ns=asked.above_ns)
         if (lost := dict(versions).get(asked.id)) is not None and visible.includes(lost):
             place = asked.directory, asked.name
             if has_been_closed(self._tables, asked.caller, *place, (asked.id, lost)):
@@ -121,7 +121,9 @@ class Restores:
         arrived_ns = asked.below and trees.arrived_ns(self._tables, asked.directory, asked.below)
         earliest_ns, names, failed, steps = max(asked.since_ns, arrived_ns), 1, 0, deque([first])
         while steps:
-            page = RestorePage(steps.popleft(), asked.caller, earliest_ns=earliest_ns)
+            page = RestorePage(
+                steps.popleft(), asked.caller, earliest_ns=earliest_ns, above_ns=asked.above_ns
+            )
             taken = await self._take(page)
             request.is_at_work()
             names += taken.names

@@ -24,7 +24,10 @@ from dfs.messages.trash import (
     FindLosses,
     FindLossesOf,
     GetKeep,
+    GetSight,
     How,
+    Judged,
+    JudgePast,
     Kept,
     ListEmptied,
     ListLost,
@@ -35,13 +38,22 @@ from dfs.messages.trash import (
     PurgeLost,
     SetKeep,
     ShowLost,
+    Sighted,
 )
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
+from dfs.namespace.snapshot_inodes import present_of
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
-from master.history._private import Sight, has_been_closed, sight
+from master.history._private import (
+    Earlier,
+    Sight,
+    directories_of,
+    has_been_closed,
+    is_still_open,
+    sight,
+)
 from master.history.restore_steps import Restoring as Restoring
 from master.history.restore_steps import entries, may_see
 from master.history.restores import Restores
@@ -50,7 +62,7 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import trash, trash_usage
 from master.state.commands import ForgetLost, KeepLost, WakeKept
-from master.state.trash import Found, Lost, Note, records, trees
+from master.state.trash import Found, Lost, Note, openings, records, trees
 from master.tables import Tables
 
 PAGE = 500  # names in an answer
@@ -75,6 +87,8 @@ class Trash:
             FindLosses: self._find_losses,
             FindLossesOf: self._find_losses_of,
             ShowLost: self._show,
+            JudgePast: self._judge,
+            GetSight: self._get_sight,
             EmptyTrash: self._empty,
             PurgeLost: self._purge_named,
             SetKeep: self._set_keep,
@@ -99,7 +113,10 @@ class Trash:
         if message.name is not None:
             found = trash.of_name(self._tables, message.directory, message.name, notes=True)
             arrived_ns = self._arrived_ns(message)
-            closed_ns = sight(self._tables, message.caller, message.directory).closed_until_ns
+            visible = sight(
+                self._tables, message.caller, message.directory, above_ns=message.above_ns
+            )
+            closed_ns = visible.closed_until_ns
             names = list(shown(message.name, found))
             return LostNames(tuple(names), True, arrived_ns=arrived_ns, closed_until_ns=closed_ns)
         names, after, seen = list[LostName](), b"", 0
@@ -120,7 +137,13 @@ class Trash:
         for name, file in page:
             versions = [] if file.parent else trash.of_name(self._tables, file.number, b"")
             if versions and may(file, asked.caller, READ):
-                of_file = ListLost(file.number, asked.caller, moved=True, place=asked.directory)
+                of_file = ListLost(
+                    file.number,
+                    asked.caller,
+                    moved=True,
+                    place=asked.directory,
+                    above_ns=asked.above_ns,
+                )
                 shown = self._showing(of_file)
                 found += (replace(one, file=file.number) for one in shown(name, versions))
         return LostNames(tuple(found), len(page) < PAGE, page[-1][0] if page else b"")
@@ -129,7 +152,9 @@ class Trash:
         """Return a filter for the records of a name that were requested, and may be seen."""
         extension = trees.extension(self._tables, asked.directory)
         since_ns = max(asked.since_ns, self._arrived_ns(asked))
-        visible = sight(self._tables, asked.caller, asked.directory, asked.place)
+        visible = sight(
+            self._tables, asked.caller, asked.directory, asked.place, above_ns=asked.above_ns
+        )
 
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:
@@ -186,7 +211,8 @@ class Trash:
     async def _show(self, request: Request) -> Done:
         asked: ShowLost = request.message
         lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
-        if lost is None or not sight(self._tables, asked.caller, asked.directory).includes(lost):
+        visible = sight(self._tables, asked.caller, asked.directory, above_ns=asked.above_ns)
+        if lost is None or not visible.includes(lost):
             raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
         self._require(lost.inode, asked.caller, READ)
         if has_been_closed(
@@ -196,6 +222,21 @@ class Trash:
         if trash.is_kept(self._tables, lost.inode):
             await self._leases.propose(WakeKept(lost.inode))
         return Done()
+
+    def _judge(self, request: Request) -> Judged:
+        asked: JudgePast = request.message
+        inode, holder = present_of(asked.inode), present_of(asked.directory)
+        earlier = Earlier(inode, asked.mode, asked.uid, holder, asked.name, asked.since_ns)
+        is_open = partial(is_still_open, self._tables, asked.caller, earlier)
+        kept = (lost.inode for _, lost in trash.of_name(self._tables, holder, asked.name))
+        return Judged(sum(filter(is_open, (READ, EXECUTE))), inode in kept)
+
+    def _get_sight(self, request: Request) -> Sighted:
+        asked: GetSight = request.message
+        directories = directories_of(self._tables, asked.directory)
+        above = (one for at in directories[:1] for one in openings.upwards(self._tables, at))
+        top = next((one.number for one in above if one.parent == ROOT_INODE), 0)
+        return Sighted(sight(self._tables, asked.caller, asked.directory).closed_until_ns, top)
 
     def _listed(
         self, asked: ListLost, name: bytes, found: Found, ends_ns: int

@@ -21,6 +21,8 @@ Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number
 
     "snap p", row, # number               the byte of the format, 1, then the value; none: absent
     "snap i", # holder, row, # number     the byte of the format
+    "snap q", # inode                     `master.state.trash.closings`; it goes with the last
+                                          record of the inode's own row
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable
 from master.state import snapshots
 from master.tables import SETTINGS, Tables
 
-PAST, INDEX = b"snap p", b"snap i"
+PAST, INDEX, CLOSINGS = b"snap p", b"snap i", b"snap q"
 _CODES = {table: bytes([code]) for code, table in enumerate(ROW_TABLES)}
 _ABSENT = bytes([FORMAT])
 
@@ -287,6 +289,9 @@ class Past:
         self._tables.delete(SETTINGS, PAST + old.encode())
         self._tables.delete(SETTINGS, INDEX + key(holder) + old.encode())
         self._count(old.table, stored and value_of(stored), -1)
+        is_closed = old.table == INODES and self._tables.get(SETTINGS, CLOSINGS + old.row_key)
+        if is_closed and not values_of(self._tables, INODES, old.row_key):
+            self._tables.delete(SETTINGS, CLOSINGS + old.row_key)
 
     def _count(self, table: str, value: bytes | None, change: int) -> None:
         if value and table == EXTENTS:

@@ -26,6 +26,7 @@ from tests.access.model import ANN
 from tests.access.past_model import OTHERS, Content, Node, Past
 from tests.access.rig import VERSIONED, Rig
 from tests.gateway.web import site as sites
+from tests.support.s3_keys import new_key
 
 MARKER = re.compile(r"content\d+x")
 
@@ -40,6 +41,7 @@ class PastWorld:
         top = Node("added", None, 0o755)
         inner = Node("a", top, 0o755)
         self.model = Past([top, inner, Node("b", top, 0o700), Node("c", inner, 0o755)])
+        self.root = await new_key(self.rig.s3, 0)
         await self.rig.add(top.path)
         await self.rig.do("PUT", "/added?versioning", VERSIONED)
         for folder in self.model.folders:
@@ -62,8 +64,8 @@ class PastWorld:
     # -- changes
 
     async def change(self):
-        changes = [self._chmod, self._chmod, self._chown, self._set_acl] * 2
-        changes += [self._save, self._save, self._remove, self._move, self._snapshot]
+        changes = [self._chmod, self._chmod, self._chgrp, self._chown, self._set_acl] * 2
+        changes += [self._save, self._save, self._remove, self._purge, self._move, self._snapshot]
         if present := [one for one in self.model.documents if not one.is_removed]:
             await self.random.choice(changes)(self.random.choice(present))
             self.model.note()
@@ -78,6 +80,11 @@ class PastWorld:
         await self._apply(node)
 
     async def _chown(self, document):
+        node = self._or_a_folder(document)
+        node.uid = self.random.choice([ANN, *OTHERS])
+        await self._apply(node)
+
+    async def _chgrp(self, document):
         node = self._or_a_folder(document)
         node.gid = self.random.choice([ANN, *OTHERS])
         await self._apply(node)
@@ -97,20 +104,35 @@ class PastWorld:
         ]
         acl = acls.pack(tuple(AclEntry(*one) for one in entries)) if node.guest else b""
         await self.client.perform(SetXattr(inode, acls.ACCESS, acl, 0, ROOT))
-        await self.client.perform(SetAttributes(inode, ROOT, mode=node.mode, gid=node.gid))
+        await self.client.perform(
+            SetAttributes(inode, ROOT, mode=node.mode, uid=node.uid, gid=node.gid)
+        )
 
     async def _save(self, document):
         """It becomes another inode with the same permissions, as in an editor."""
         document.content = f"content{next(self._numbers)}x"
         self.model.contents[document.content] = Content(document)
-        answer = await self.rig.do("PUT", document.path, document.content.encode())
+        answer = await self.root.ask("PUT", document.path, document.content.encode())
+        await self._apply(document)
         self._versions.append(f"{document.path}?versionId={answer.headers['x-amz-version-id']}")
         self._paths += [document.path] * (document.path not in self._paths)
 
     async def _remove(self, document):
         await self.rig.age()
-        await self.rig.do("DELETE", document.path)
+        assert (await self.root.ask("DELETE", document.path)).status == 204
         document.is_removed = True
+
+    async def _purge(self, document):
+        """It is closed, and leaves nothing but its snapshots."""
+        document.mode = 0o600
+        await self._apply(document)
+        self.model.note()
+        await self._remove(document)
+        for target in self._versions:
+            if target.partition("?")[0].endswith(document.name):
+                await self.root.ask("DELETE", target)
+        await TrashCan(self.client, ROOT).empty(None)
+        await self.rig.age()
 
     async def _move(self, _document):
         """A folder, with the past of all that is in it."""

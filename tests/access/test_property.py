@@ -16,10 +16,10 @@ from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.web.call import API
 from dfs.gateway.web.routes import ROUTES
 from fuse.past import Past
-from master.history import trash
+from master.history import _private, trash
 from master.history._private import Sight
 from master.history.snapshots import view
-from master.state.trash import openings
+from master.state.trash import closings, openings
 from tests.access import routes
 from tests.access.past_world import PastWorld
 from tests.access.rig import Rig
@@ -120,7 +120,9 @@ MUTANTS = {
     "snapshots": ("snapshots", view._Snapshot, "_is_private", lambda *_: False),
     "past-mount": ("past mount", Past, "must_permit", nothing),
     "past-library": ("past library", past, "as_now", as_then),
-    "past-commands": ("past commands", past, "_successors", lambda *_: []),
+    "past-commands": ("past commands", _private, "_successors", lambda *_: []),
+    "past-purged": ("past library", closings, "barriers", lambda *_: []),
+    "past-webdav": ("past webdav", past, "as_now", as_then),
     "past-moved": ("past library", past, "_reaches", always),
     "past-trash": ("past trash", trash, "has_been_closed", lambda *_: False),
     "past-rest": ("past rest", openings, "barriers", lambda *_: []),

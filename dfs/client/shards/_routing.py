@@ -14,12 +14,12 @@ from dfs.rpc.codec import Message
 BY_FIELD = MappingProxyType(
     {
         **dict.fromkeys(("GetChunks", "GetNames", "StatFs", "StartCheck"), "inode"),
-        **dict.fromkeys(("OpenInode", "CloseInode", "ChangeLocks"), "inode"),
+        **dict.fromkeys(("OpenInode", "CloseInode", "ChangeLocks", "JudgePast"), "inode"),
         **dict.fromkeys(("PinVersion", "LocateChunk", "AssignIdentity"), "inode"),
         **dict.fromkeys(("SetVolume", "BindVolume", "HoldVolume", "GetOpenFiles"), "inode"),
         **dict.fromkeys(("ListLost", "ListEmptied", "ShowLost", "BringBack"), "directory"),
         **dict.fromkeys(("EmptyTrash", "PurgeLost", "SetKeep", "GetKeep"), "directory"),
-        **dict.fromkeys(("ExpectCopyMove", "ReadEntries"), "directory"),
+        **dict.fromkeys(("ExpectCopyMove", "ReadEntries", "GetSight"), "directory"),
         "CreateCredential": "credential.volume",
         **dict.fromkeys(("FindLosses", "ListDifferences", "TraceFiles"), "top"),
         "GetHolder": "number",

@@ -27,7 +27,7 @@ from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.opening import open_client
 from dfs.client.rows.dependent_caches import Caches
-from dfs.client.shards import _discarded, copy_moves, crossings, isolation
+from dfs.client.shards import _closed_past, _discarded, copy_moves, crossings, isolation
 from dfs.client.shards._routing import subject_of as subject_of
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
@@ -493,6 +493,7 @@ class Router(Client):
         if type(message) is BringBack and shard_of(message.to_directory) != shard_of(inode):
             raise _across_shards(errno.EXDEV)
         client = await self.client_in(shard_of(inode) if inode else self.shards[0])
+        message = await _closed_past.with_time_above(self._home, client, message)
         return await client.cluster_call(message, answer, **how)
 
     # -- what concerns shard 0 alone

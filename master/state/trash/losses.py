@@ -51,7 +51,7 @@ from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
-from master.state.trash import openings, records, trees, versions
+from master.state.trash import closings, openings, records, trees, versions
 from master.state.trash.records import (
     DAY_NS,
     DAYS_MAX,
@@ -99,6 +99,9 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
         is_displaced = after is not None and identities.are_other_files(
             transaction.tables, changes, inode, decode_entry(after)[0]
         )
+        if transaction.level >= CLOSED_PAST:
+            is_replaced = after is not None and not is_displaced
+            closings.follow(transaction.tables, at, inode, is_replaced=is_replaced)
         _lose_name(
             transaction, at, inode, cookie, replaced=after is not None, is_final=is_displaced
         )

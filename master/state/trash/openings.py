@@ -36,7 +36,7 @@ BARRIERS_MAX = 8  # older ones are merged into one that admits nobody
 # each one private at first.
 YOUNG_NS = 2 * 10**9
 _BARRIER = struct.Struct(">q?IIHH")
-_LISTED_BY_ALL, _SEARCHED_BY_ALL = 0o055, 0o011
+_LISTED_BY_ALL, _READ_BY_ALL, _SEARCHED_BY_ALL = 0o055, 0o044, 0o011
 
 
 class Barrier(NamedTuple):
@@ -88,20 +88,24 @@ def follow(tables: Tables, changes: Changes, at_ns: int) -> None:
         before, after = find_inode(tables, key_number(at)), Inode.decode(key_number(at), row)
         if before is None:
             continue
-        new = [_barrier(before, at_ns)] if _may_admit_more(before, after) else []
+        new = [barrier(before, at_ns)] if may_admit_more(before, after) else []
         if before.parent != after.parent:
             new += _left_behind(tables, before.parent, after.parent, at_ns)
         if new and _may_hide_anything(tables, before, at_ns):
             _add(tables, before.number, new)
 
 
-def _barrier(directory: Inode, until_ns: int) -> Barrier:
-    mode = directory.mode & 0o777
-    return Barrier(until_ns, False, directory.uid, directory.gid, mode, directory.acl)
+def barrier(inode: Inode, until_ns: int) -> Barrier:
+    return Barrier(until_ns, False, inode.uid, inode.gid, inode.mode & 0o777, inode.acl)
 
 
-def _may_admit_more(before: Inode, after: Inode) -> bool:
-    if not before.acl and before.mode & _LISTED_BY_ALL == _LISTED_BY_ALL:
+def admits_all(inode: Inode) -> bool:
+    needed = _LISTED_BY_ALL if stat.S_ISDIR(inode.mode) else _READ_BY_ALL
+    return not inode.acl and inode.mode & needed == needed
+
+
+def may_admit_more(before: Inode, after: Inode) -> bool:
+    if admits_all(before):
         return False
     is_for_the_same = (before.uid, before.gid, before.acl) == (after.uid, after.gid, after.acl)
     return not is_for_the_same or bool(after.mode & ~before.mode & _LISTED_BY_ALL)
@@ -113,7 +117,12 @@ def _left_behind(tables: Readable, old_parent: int, new_parent: int, at_ns: int)
     for above in upwards(tables, old_parent):
         if above.number in staying:
             break
-        found += [*barriers(tables, above.number), _barrier(above, at_ns)]
+        found += [*barriers(tables, above.number), barrier(above, at_ns)]
+    return in_the_way(found)
+
+
+def in_the_way(found: Iterable[Barrier]) -> list[Barrier]:
+    """Return those that keep somebody from what lies below their directories."""
     closed = (one for one in found if one.acl or one.mode & _SEARCHED_BY_ALL != _SEARCHED_BY_ALL)
     return [one._replace(is_above=True) for one in closed]
 
@@ -125,9 +134,13 @@ def _may_hide_anything(tables: Readable, directory: Inode, at_ns: int) -> bool:
 
 
 def _add(tables: Tables, directory: int, new: Iterable[Barrier]) -> None:
-    by_permissions = {one[1:]: one for one in sorted([*barriers(tables, directory), *new])}
+    tables.put(SETTINGS, OPENINGS + key(directory), encode([*barriers(tables, directory), *new]))
+
+
+def encode(found: Iterable[Barrier]) -> bytes:
+    by_permissions = {one[1:]: one for one in sorted(found)}
     kept = sorted(by_permissions.values())[-BARRIERS_MAX:]
     if len(by_permissions) > BARRIERS_MAX:
         kept[0] = Barrier(kept[0].until_ns, False, 0, 0, 0, b"")
     encoded = (_BARRIER.pack(*one[:-1], len(one.acl)) + one.acl for one in kept)
-    tables.put(SETTINGS, OPENINGS + key(directory), bytes([FORMAT]) + b"".join(encoded))
+    return bytes([FORMAT]) + b"".join(encoded)
