@@ -40,7 +40,7 @@ def test_the_commands(desk):
     desk.run("put", "-rp", "--best-effort", tree, "crypt://hr/x/y")
     desk.run("cp", "-rp", "--best-effort", "crypt://hr/x/y/a", "crypt://hr/c")
     desk.run("mv", "crypt://hr/c", "crypt://hr/d")
-    desk.run("get", "-rp", "crypt://hr/d", back)
+    desk.run("get", "-rp", "--best-effort", "crypt://hr/d", back)
     assert files_below(back) == files_below(tree)
     assert (back / "text").stat().st_mtime == 5
     assert desk.stored("d/text").stat().st_size == stored_size(4)

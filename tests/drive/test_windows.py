@@ -196,7 +196,7 @@ def test_files_keep_their_names_and_stay_in_their_target(windows, cluster) -> No
     assert complaints.count(b"dfs: ") == len(unfit), complaints
     assert files_below(windows.work / "copy") == files_below(tree) | {b"B": b"\r\n\x1a\n"}
     assert not (windows.work / "outside").exists()
-    windows.run("get", "-p", f"{top}/a.txt", "copy\\B")
+    windows.run("get", "-p", "--best-effort", f"{top}/a.txt", "copy\\B")
     assert (windows.work / "copy/B").read_bytes() == LARGE
     for words in (["ls", "-l"], ["ls", "--json"], ["find"]):
         assert b"caf" in windows.run(*words, f"{top}/tree")

@@ -43,7 +43,8 @@ def test_files_go_in_and_out(run, here, tmp_path, cluster_fs):
     run("put", "-rp", "--best-effort", tmp_path / "a", f"{here}/x/y")
     run("cp", "-r", f"{here}/x/y/a", f"{here}/c")
     run("mv", f"{here}/c", f"{here}/d")
-    run("get", "-rp", f"{here}/d", tmp_path / "back")
+    assert "no ACLs" in run("get", "-rp", f"{here}/d", tmp_path / "less", code=4)
+    run("get", "-rp", "--best-effort", f"{here}/d", tmp_path / "back")
     assert (tmp_path / "back/b/f").read_bytes() == get(cluster_fs, f"{here}/d/b/f") == data
     assert (tmp_path / "back/g").stat().st_mtime == 5
     assert run("cat", f"{here}/d/g") == "text"
@@ -120,7 +121,7 @@ with dfs.connect() as fs, fs.replace(f"{here}/f") as file:
     file.write(b"text")
 assert dfs.fsspec.DfsFileSystem().cat_file(f"{here}/f") == b"text"
 for line in (
-    "mkdir :/d", "cp :/f :/d", "mv :/d/f :/d/g", "get -rp :/d d", "get :/f d/g",
+    "mkdir :/d", "cp :/f :/d", "mv :/d/f :/d/g", "get -r :/d d", "get :/f d/g",
     "put -rp --best-effort d :/run",
     "ls -lR :", "stat :/f", "du :", "find : --json", "cat :/f", "rm :/f", "trash list :",
     "trash restore :/f", "versions :/f", "changes :", "--help", "completion bash",

@@ -53,9 +53,10 @@ def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: boo
     return Ends(web_side.WebSide(session.fs), LocalSide(session.env), options, clone)
 
 
-def warn_of_gateway(session: FileSession, options: CopyOptions) -> None:
-    """Say beforehand what a copy into the cluster will not keep."""
+def warn_of_gateway(session: FileSession, options: CopyOptions, *, stores: bool = True) -> None:
+    """Say beforehand what a copy into the cluster, or out of it, will not keep."""
     plain = session.plain if isinstance(session, EncryptedSession) else session
     if options.preserve and not isinstance(plain, CommandSession):
-        text = "through a gateway, -p keeps times, but no owners, permissions or ACLs"
+        lost = "owners, permissions or ACLs" if stores else "ACLs, attributes or hard links"
+        text = f"through a gateway, -p keeps times, but no {lost}"
         fall_short(f"{text}; --best-effort accepts that")

@@ -10,7 +10,7 @@ import click
 from dfs import windows
 from dfs.cli.files.cat import pour_out
 from dfs.cli.files.copy_options import CopyOptions, copy_options
-from dfs.cli.files.ends import ends_of
+from dfs.cli.files.ends import ends_of, warn_of_gateway
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
@@ -54,6 +54,7 @@ async def get(
         if destination == STANDARD:
             await pour_out(session, paths, progress, outcome)
         else:
+            warn_of_gateway(session, options, stores=False)
             transfer = Transfer(ends.remote, ends.local, ends.options, progress, outcome)
             await transfer.copy_all(paths, os.fsencode(windows.with_slashes(destination)))
     return outcome.exit_code()
