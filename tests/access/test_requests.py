@@ -5,16 +5,21 @@ from __future__ import annotations
 import base64
 import gzip
 import json
+import pwd
 from datetime import UTC, datetime
 
 import pytest
 
+from dfs.gateway.accounts.accounts import Account, Accounts
+from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.auth._policy.parser import parse
+from dfs.gateway.s3.auth.keys import User
+from dfs.gateway.s3.gateway import Gateway
 from dfs.messages.common import ROOT
 from tests.access.rig import simulated
-from tests.gateway.web.site import ANN
-from tests.support.s3_keys import DENIED, OK, field, policy_of, statement
+from tests.gateway.web.site import ANN, BOB
+from tests.support.s3_keys import DENIED, OK, field, new_key, policy_of, statement
 
 
 def form(**fields):
@@ -205,3 +210,29 @@ def test_a_statement_that_asks_for_nothing_is_no_fault(changes, is_fine_as_deny)
     for effect, is_fine in ("Allow", True), ("Deny", is_fine_as_deny):
         one = statement("s3:GetObject", "box/*", effect=effect, Principal="*") | changes
         assert (not parse(json.loads(policy_of(one)), "box").faults) == is_fine
+
+
+@simulated
+async def test_a_deny_follows_a_renamed_user(rig):
+    await rig.do("PUT", "/box/k", b"secret")
+    keys = rig.s3.parts.keys
+    await keys.name(BOB.uid, User("bob"))
+    denied = statement("s3:GetObject", "box/*", effect="Deny", Principal={"AWS": "bob"})
+    allowed = statement("s3:GetObject", "box/*", Principal="*")
+    await rig.do("PUT", "/box?policy", policy_of(allowed, denied).encode())
+    for name in ("robert", "rob"):
+        await keys.name(BOB.uid, User(name))
+        assert await rig.bob.tries("GET", "/box/k") == DENIED
+    await rig.allow("s3:GetObject", who="bob")
+    assert await rig.bob.tries("GET", "/box/k") == DENIED
+
+
+@simulated
+async def test_the_keys_of_a_user_whom_the_machine_lacks_do_not_work(rig):
+    env, client = rig.client.env, rig.client
+    gateway = Gateway(env, client, machine=Machine(env, rules=True))
+    present, removed = pwd.getpwnam("daemon").pw_uid, 1_987_654
+    for uid, expected in (present, OK), (removed, "InvalidAccessKeyId"):
+        key = await new_key(gateway, uid)
+        await Accounts(env, client).add(Account(uid, f"user{uid}", uid))
+        assert await key.tries("GET", "/") == expected

@@ -13,6 +13,8 @@ from dfs.client import Client, origin
 from dfs.client.shards.isolation import one_request
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._rates import Pace
 from dfs.gateway.common.mirror import must_be_current, unless_behind
@@ -70,13 +72,16 @@ class Gateway:
         client: Client,
         domains: tuple[str, ...] = (),
         verify_token: _sts.VerifyToken | None = None,
+        machine: Machine | None = None,
     ) -> None:
         self._env, self._client, self._domains = env, client, domains
         buckets, objects = Buckets(env, client), Objects(env, client)
         uploads = Uploads(env, client, buckets, objects)
         versions = Versions(env, client, buckets, objects)
         secrets = Documents(env, client, Secret, "state")
-        keys = Keys(env, client)
+        keys = Keys(
+            env, client, Accounts(env, client, machine) if machine and machine.rules else None
+        )
         notices, warnings = Notices(env, client), PolicyWarnings(env.name)
         self._events = EventSender(client, "s3 gateway")
         self.parts = Parts(

@@ -53,7 +53,7 @@ async def run(
     def make(client: Client, certificate: Certificate | None) -> Service:
         machine = Machine(env, rules=settings.people == "system")
         verify_token = web_identities(env, client, machine) if web_identities else None
-        gateway = Gateway(env, client, wanted.domains, verify_token)
+        gateway = Gateway(env, client, wanted.domains, verify_token, machine)
         parts, holders = gateway.parts, Documents(env, client, Holder, "state")
         expiry = Expiry(parts, holders, wanted.day_s)
         delivery, upkeep = Delivery(env, parts.notices, holders), Upkeep(env, client, parts.buckets)

@@ -205,7 +205,7 @@ class KeyRing:
         key = await self.keys.documents.read(document)
         if key is None:
             return None
-        access_key = document.removeprefix(LIMITED)
+        key, access_key = await self.keys.current(key), document.removeprefix(LIMITED)
         if access_key == document:
             return StoredKey(access_key, document, key, NO_LIMITS)
         limits = await self._limits.read(access_key)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfs.errors import os_failure
 from dfs.files.documents import ATTEMPTS, BUSY
 from dfs.gateway.accounts.accounts import Account, Accounts
-from dfs.gateway.s3.auth.keys import Key, Keys, User, switched
+from dfs.gateway.s3.auth.keys import Key, Keys, User, following
 
 
 async def follow(keys: Keys, accounts: Accounts, uid: int) -> None:
@@ -56,7 +56,7 @@ async def withdraw(keys: Keys, before: Account, after: Account) -> None:
 
 
 async def _copy(keys: Keys, account: Account) -> None:
-    await _change_keys(keys, account.uid, partial(_following, account))
+    await _change_keys(keys, account.uid, partial(following, account))
     await _name(keys, account.uid, User(account.name, account.email))
 
 
@@ -67,16 +67,6 @@ async def _name(keys: Keys, uid: int, user: User) -> None:
     """
     if await keys.users.read(str(uid)) is not None:
         await keys.name(uid, user)
-
-
-def _following(account: Account, key: Key) -> Key:
-    """Return the key as the account wants it. One that was disabled by itself stays so."""
-    is_wanted = key.enabled or key.suspended
-    return switched(
-        replace(key, groups=tuple(sorted({account.gid, *account.groups} - {key.gid}))),
-        enabled=is_wanted and account.enabled,
-        suspended=is_wanted and not account.enabled,
-    )
 
 
 async def _change_keys(keys: Keys, uid: int, change: Callable[[Key], Key]) -> None:

@@ -122,10 +122,10 @@ def is_public_policy(policy: Policy) -> bool:
 def _applies(
     statement: Policy, identity: Identity, action: str, resource: str, context: Context
 ) -> bool:
-    if "NotPrincipal" in statement:
-        if _is_principal(statement["NotPrincipal"], identity):
-            return False
-    elif not _is_principal(statement.get("Principal"), identity):
+    excepts = "NotPrincipal" in statement
+    restricts = (statement.get("Effect") == "Deny") != excepts
+    named = statement.get("NotPrincipal" if excepts else "Principal")
+    if _is_principal(named, identity, identity.former_names if restricts else ()) == excepts:
         return False
     if not _includes(statement, "Action", lambda wanted: matches(wanted, action, fold=True)):
         return False
@@ -150,7 +150,7 @@ def principals(value: Any) -> list[str]:
     return [str(one) for one in items(value)]
 
 
-def _is_principal(value: Any, identity: Identity) -> bool:
+def _is_principal(value: Any, identity: Identity, former_names: Iterable[str]) -> bool:
     """Whether the value names the user.
 
     It may be `*`, or a canonical id, uid or name, alone or at the end of an ARN.
@@ -160,7 +160,7 @@ def _is_principal(value: Any, identity: Identity) -> bool:
             return True
         if identity.is_anonymous:
             continue
-        known = [canonical_id(identity.uid), str(identity.uid), identity.name]
+        known = [canonical_id(identity.uid), str(identity.uid), identity.name, *former_names]
         if is_long_key_name(identity.access_key):
             known.append(identity.access_key)
         if any(name in known for name in names_of(principal)):

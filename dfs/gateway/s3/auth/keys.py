@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from dfs.client import Client
+from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.s3.http import number_in
 from dfs.gateway.s3.store.documents import Documents
 from dfs.messages.common import Credentials
@@ -18,6 +19,7 @@ from dfs.runtime import Env
 
 NOBODY, NO_UID = 65534, 2**32 - 1
 KEY_BYTES, SECRET_BYTES = 10, 30
+FORMER_NAMES_MAX = 100
 _KEY = re.compile(r"(?!limited-)[A-Za-z0-9][A-Za-z0-9._@+-]{2,127}")
 _LONG_KEY = re.compile(r"[A-Za-z0-9]{16,128}")  # others are possible from level 19 on
 
@@ -40,6 +42,7 @@ class User(msgspec.Struct, omit_defaults=True):
 
     name: str
     email: str = ""
+    former_names: tuple[str, ...] = ()  # what a policy denies to them stays denied
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +59,7 @@ class Identity:
     has_self_made_key: bool = False
     temporary_key: str = ""
     session_name: str = ""  # of a temporary key
+    former_names: tuple[str, ...] = ()
 
     @property
     def user_id(self) -> str:
@@ -87,15 +91,34 @@ def uid_of(canonical: str) -> int | None:
 
 
 @lru_cache(maxsize=1024)
-def _identity(access_key: str, uid: int, gid: int, groups: tuple[int, ...], name: str) -> Identity:
-    return Identity(Credentials(uid, gid, groups), access_key, name)
+def _identity(
+    access_key: str, uid: int, gid: int, groups: tuple[int, ...], name: str, former: tuple[str, ...]
+) -> Identity:
+    return Identity(Credentials(uid, gid, groups), access_key, name, former_names=former)
+
+
+def _renamed(old: User | None, new: User, uid: int) -> User:
+    """A user without a name, as after the account's deletion, has no former ones either."""
+    if old is None or new.name == _nameless(uid).name:
+        return new
+    names = dict.fromkeys((*old.former_names, old.name))
+    former = tuple(one for one in names if one not in (new.name, _nameless(uid).name))
+    return msgspec.structs.replace(new, former_names=former[-FORMER_NAMES_MAX:])
+
+
+def _nameless(uid: int) -> User:
+    return User(f"uid-{uid}")
 
 
 class Keys:
-    """All access keys and users of a cluster."""
+    """All access keys and users of a cluster.
 
-    def __init__(self, env: Env, client: Client) -> None:
-        self._env = env
+    With `people = "system"` no command tells of changes. So a gateway passes the `accounts`, and
+    asks its machine whenever a key is used.
+    """
+
+    def __init__(self, env: Env, client: Client, accounts: Accounts | None = None) -> None:
+        self._env, self._accounts = env, accounts
         self.documents = Documents(env, client, Key, "keys")
         self.users = Documents(env, client, User, "users")
 
@@ -116,14 +139,20 @@ class Keys:
     async def add_user(self, uid: int, user: User | None) -> None:
         """Make a key's holder known. Without a `user` an existing name stays."""
         if user is None:
-            await self.users.add(str(uid), User(f"uid-{uid}"))
+            await self.users.add(str(uid), _nameless(uid))
         else:
             await self.name(uid, user)
 
     async def name(self, uid: int, user: User) -> None:
         """Set the name and the address of a user."""
-        if await self.users.read(str(uid)) != user and not await self.users.add(str(uid), user):
-            await self.users.change(str(uid), lambda _: user)
+        known = await self.users.read(str(uid))
+        if known != _renamed(known, user, uid) and not await self.users.add(str(uid), user):
+            await self.users.change(str(uid), lambda old: _renamed(old, user, uid))
+
+    async def current(self, key: Key) -> Key:
+        """Return a stored key as the machine's user has it now."""
+        account = await self._accounts.find(key.uid) if self._accounts else None
+        return key if account is None else following(account, key)
 
     async def find(self, access_key: str) -> Key | None:
         """The key, or None. A disabled or limited key counts as missing."""
@@ -132,13 +161,14 @@ class Keys:
 
     async def identity(self, access_key: str, key: Key) -> Identity:
         """The identity of the key's holder."""
-        name = await self.name_of(key.uid)
-        return _identity(access_key, key.uid, key.gid, key.groups, name)
+        user = await self.users.read(str(key.uid)) or _nameless(key.uid)
+        if self._accounts and (account := await self._accounts.find(key.uid)):
+            user = _renamed(user, User(account.name), key.uid)
+        return _identity(access_key, key.uid, key.gid, key.groups, user.name, user.former_names)
 
     async def name_of(self, uid: int) -> str:
         """The name that is shown for the user."""
-        user = await self.users.read(str(uid))
-        return f"uid-{uid}" if user is None else user.name
+        return (await self.users.read(str(uid)) or _nameless(uid)).name
 
     async def uids_of(self, name: str) -> list[int]:
         """The uids of the users that a name may mean: a uid, canonical id, access key
@@ -158,6 +188,17 @@ class Keys:
             if user is not None and email and user.email.lower() == email.lower():
                 return int(name)
         return None
+
+
+def following(account: Account, key: Key) -> Key:
+    """Return the key as the account wants it. One that was disabled by itself stays so."""
+    is_wanted = key.enabled or key.suspended
+    groups = tuple(sorted({account.gid, *account.groups} - {key.gid}))
+    return switched(
+        msgspec.structs.replace(key, groups=groups),
+        enabled=is_wanted and account.enabled,
+        suspended=is_wanted and not account.enabled,
+    )
 
 
 def switched(key: Key, *, enabled: bool, suspended: bool = False) -> Key:
