@@ -98,6 +98,7 @@ from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkQueue
 from master.clients.identities import IdentityService
 from master.clients.names import NameIndex
+from master.clients.odd_names import OddNames
 from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
@@ -204,6 +205,7 @@ class Leadership:
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self.upgrade.has_packs = lambda: self.packs.search.has_packs
+        self._odd_names = OddNames(shared, self.leases)
         self._shards = ShardService(shared, self.sessions, self.leases)
         self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
         self.chunkservers.on_heartbeat, self.chunkservers.on_returned = self._heard, self._returned
@@ -386,7 +388,7 @@ class Leadership:
                 nursery.start_soon(self.usage.job.run)
                 nursery.start_soon(self.usage.disks_job.run)
                 nursery.start_soon(self.usage.retention.job.run)
-                nursery.start_soon(self.upgrade.run)
+                nursery.start_soon(self.finish_upgrade)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)
                 nursery.start_soon(self._recovery.overlays.run, pool)
@@ -394,6 +396,11 @@ class Leadership:
                 nursery.start_soon(self._reach.run)
                 nursery.start_soon(self._health.run)
                 nursery.start_soon(self.checking.run, pool)
+
+    async def finish_upgrade(self) -> None:
+        """Raise the level, and then bring older data up to it."""
+        await self.upgrade.run()
+        await self._odd_names.run()
 
     def end(self) -> None:
         """This master has stopped leading."""

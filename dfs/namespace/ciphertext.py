@@ -5,7 +5,7 @@ directory whose own name looks encrypted has the flag `ODD_NAME`. So the rule cl
 those, and for all others it reads no other inode: a client needs no lease on what lies above.
 
 The flag follows from the name alone, so it is right in every copy of a tree. Directories that got
-their names before level 22 lack it until they are renamed.
+their names before level 22 get it from the leader, which renames them to the same name.
 """
 
 from __future__ import annotations
@@ -41,9 +41,12 @@ def check_name(rows: Rows, directory: Inode, name: bytes) -> None:
 
 
 def note_name(rows: Rows, inode: Inode, name: bytes) -> None:
-    """Call this when an inode gets a name. The caller marks it as changed."""
-    if stat.S_ISDIR(inode.mode) and rows.flags_odd_names:
-        inode.flags = inode.flags | ODD_NAME if _is_odd(name) else inode.flags & ~ODD_NAME
+    """Call this when an inode gets a name."""
+    if not stat.S_ISDIR(inode.mode) or not rows.flags_odd_names:
+        return
+    if _is_odd(name) != bool(inode.flags & ODD_NAME):
+        inode.flags ^= ODD_NAME
+        rows.changed(inode)
 
 
 def _is_odd(name: bytes) -> bool:

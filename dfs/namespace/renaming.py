@@ -55,6 +55,7 @@ def rename(rows: Rows, operation: Rename) -> Done:
     move = _look_up(rows, operation)
     _check_loops(rows, move)
     if move.source is move.target:
+        ciphertext.note_name(rows, move.source, move.new_name)
         return Done()
     _check_permissions(move, operation.caller)
     ciphertext.check_name(rows, move.new_parent, move.new_name)

@@ -386,6 +386,10 @@ class IndexNames(Message, tag=332):
     limit: int
 
 
+class OddNamesFlagged(Message, tag=1725):
+    """End the work of `master.state.odd_names`, from level 22 on. Answers Done."""
+
+
 class TakeSnapshot(Message, tag=300):
     """Keep the rows as they are now, in a hidden snapshot. Answers `Snapshot`.
 
@@ -474,6 +478,7 @@ Command = (
     | EvictLost
     | KeepLost
     | IndexNames
+    | OddNamesFlagged
     | SetFeed
     | PruneFeed
     | TakeSnapshot

@@ -73,6 +73,7 @@ from master.state import (
     level,
     name_index,
     numbers,
+    odd_names,
     orphans,
     pack_commands,
     pack_recovery,
@@ -120,6 +121,7 @@ from master.state.commands import (
     NoteAccesses,
     NoteEpochs,
     NoteSilence,
+    OddNamesFlagged,
     ProtectSnapshot,
     PruneFeed,
     RaiseCopies,
@@ -279,6 +281,8 @@ def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
         founding.begin(transaction.tables, command.founding)
     if command.is_new and before < HARDWARE and command.level >= REWIND:  # no node was older
         snapshots.begin_hourly(transaction)
+    if before < PLAIN_NAMES <= command.level:
+        odd_names.begin(transaction.tables)
     return answer
 
 
@@ -323,6 +327,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     ForgetLost: trash.forget_lost,
     EvictLost: trash.evict_lost,
     KeepLost: trash.keep_lost,
+    OddNamesFlagged: odd_names.end,
     IndexNames: name_index.index_names,
     AssignIdentity: assign_identity,
     PassIdentity: pass_identity,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from dfs.layout import LINK_MAX
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.trash import How
-from dfs.namespace import flags, storage_classes
+from dfs.namespace import ciphertext, flags, storage_classes
 from dfs.namespace.attributes import data_changed
 from dfs.namespace.directories import (
     DOTS,
@@ -28,6 +28,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS, EXTENTS
+from dfs.upgrade.levels import PLAIN_NAMES
 from master.state import (
     effects,
     inode_classes,
@@ -50,6 +51,7 @@ IN_PLACE_MAX = 16_384  # chunks that one command moves; larger contents come bac
 def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     """See `RestoreName`. Raises ENOENT, EEXIST, and errors like those of link(2)."""
     tables, rows = transaction.tables, transaction.rows()
+    rows.flags_odd_names = transaction.level >= PLAIN_NAMES
     at = records.key_of(command.directory, command.name, command.id)
     lost = trash.find(tables, at)
     inode = None if lost is None else rows.find_inode(lost.inode)
@@ -180,6 +182,7 @@ def _give_name(
     if stat.S_ISDIR(inode.mode):
         inode.nlink, inode.parent = 2, directory.number
         directory.nlink += 1
+        ciphertext.note_name(rows, inode, command.to_name)
     else:
         inode.nlink += 1
     inode.ctime_ns = rows.now_ns

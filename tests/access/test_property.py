@@ -122,7 +122,6 @@ MUTANTS = {
     "past-library": ("past library", past, "as_now", as_then),
     "past-commands": ("past commands", _private, "_successors", lambda *_: []),
     "past-purged": ("past library", closings, "barriers", lambda *_: []),
-    "past-webdav": ("past webdav", past, "as_now", as_then),
     "past-moved": ("past library", past, "_reaches", always),
     "past-trash": ("past trash", trash, "has_been_closed", lambda *_: False),
     "past-rest": ("past rest", openings, "barriers", lambda *_: []),

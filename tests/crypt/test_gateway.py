@@ -22,6 +22,8 @@ from dfs.messages.operations import (
 from dfs.namespace.flags import NO_DUMP
 from dfs.namespace.queries import find_inode
 from dfs.upgrade.levels import PLAIN_NAMES
+from master import upgrade
+from master.state import odd_names
 from master.state.commands import RaiseLevel
 from tests.gateway.web.site import ANN, Site, on_site
 from tests.master.state.machine_driver import Driver
@@ -153,3 +155,21 @@ def test_the_index_has_nothing_of_it(tmp_path, expected_logs):
     expected_logs("search: session not closed|is silent")
     (tmp_path / "index").mkdir()
     searching(tmp_path, Embedded(str(tmp_path / "index")), finds_only_the_top)
+
+
+def test_older_subdirectories_take_no_plain_name_after_the_upgrade(tmp_path, monkeypatch):
+    monkeypatch.setattr(upgrade, "HIGHEST", PLAIN_NAMES - 1)
+
+    async def work(site: Site) -> None:
+        _, inner, _ = map(int, await with_encrypted_folder(site))
+        deep = await site.mount.perform(MakeDirectory(inner, FOLDER.encode(), 0o755, ROOT))
+        await site.mount.commit()
+        monkeypatch.setattr(upgrade, "HIGHEST", PLAIN_NAMES)
+        await site.scene.cluster.leadership().finish_upgrade()
+        await site.scene.clock.sleep(10)
+        for directory in (inner, deep.inode):
+            with pytest.raises(Failure, match="it is an encrypted folder"):
+                await site.mount.perform(Create(directory, b"a.txt", 0o644, True, ROOT))
+        assert not odd_names.are_pending(site.scene.cluster.leading().tables)
+
+    on_site(tmp_path, work)

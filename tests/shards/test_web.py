@@ -11,6 +11,7 @@ from dfs.client import classes, snapshots
 from dfs.client.feed import Follower
 from dfs.client.shards import copy_moves
 from dfs.client.shards.volume_index import VolumeIndex
+from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
 from dfs.gateway.search import process
 from dfs.gateway.search.documents import IGNORE
@@ -20,7 +21,8 @@ from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.uploads import Uploads
 from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Rename, SetXattr, Unlink
+from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
+from dfs.messages.trash import ShowLost
 from dfs.namespace.shard_inodes import shard_of
 from master.state.trash import losses
 from tests.gateway.web.site import ANN, BOB, EVE, User
@@ -526,3 +528,24 @@ async def test_the_audit_trail_has_all_shards_with_their_whole_paths(rig: Rig):
     found = await audit_trail.records(rig.client)
     assert (found[-1].action, found[-1].path, found[-1].shard) == ("delete", "/bob/all", 2)
     assert all(one.path.startswith("shard 1:/ann-") for one in found if one.shard == 1)
+
+
+@case()
+async def test_opening_a_folder_above_a_volume_does_not_open_its_trash(rig: Rig):
+    site = await site_on(rig)
+    ann, bob = await site.user(ANN), TrashCan(site.mount, BOB.credentials)
+    above = int(await site.folder(ANN, "/above", 0o700))
+    await site.mount.commit()
+    await volume_of(rig, ANN, "/above/volume", 1)
+    for name in ("earlier", "later"):
+        await site.put(ANN, f"/above/volume/{name}", b"text")
+        await ann.good("DELETE", f"content/above/volume/{name}")
+        await site.scene.clock.sleep(3)
+        await site.mount.perform(SetAttributes(above, ROOT, mode=0o755))
+        await site.mount.commit()
+    seen = [one.path async for one in bob.below(b"/above/volume", recursive=False)]
+    assert seen == [b"/above/volume/later"]
+    [earlier] = await TrashCan(site.mount, ANN.credentials).versions(b"/above/volume/earlier")
+    shown = ShowLost(earlier.directory, earlier.lost.name, earlier.lost.id, BOB.credentials)
+    with pytest.raises(Failure):
+        await site.mount.cluster_call(shown)
