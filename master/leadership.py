@@ -151,7 +151,7 @@ class Leadership:
 
     def __init__(self, shared: Shared) -> None:
         self._env, self._raft, self._endpoint = shared.env, shared.raft, shared.endpoint
-        self._tables = shared.tables
+        self._shared, self._tables = shared, shared.tables
         self._scope = trio.CancelScope()
         known, now = queries.sessions(shared.tables), shared.env.clock.boottime()
         self.sessions = LiveSessions(shared.limits.session_ttl_s, known, now)
@@ -205,7 +205,6 @@ class Leadership:
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self.upgrade.has_packs = lambda: self.packs.search.has_packs
-        self._odd_names = OddNames(shared, self.leases)
         self._shards = ShardService(shared, self.sessions, self.leases)
         self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
         self.chunkservers.on_heartbeat, self.chunkservers.on_returned = self._heard, self._returned
@@ -400,7 +399,7 @@ class Leadership:
     async def finish_upgrade(self) -> None:
         """Raise the level, and then bring older data up to it."""
         await self.upgrade.run()
-        await self._odd_names.run()
+        await OddNames(self._shared, self.leases).run()
 
     def end(self) -> None:
         """This master has stopped leading."""

@@ -9,18 +9,15 @@ from __future__ import annotations
 import errno
 import zlib
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 
-from dfs.client import OpenFile
+from dfs.client import Client, OpenFile
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import RECOVERY_JUMP
 from dfs.messages.common import ROOT, Attributes
 from dfs.runtime import Buffer
-
-if TYPE_CHECKING:
-    from dfs.files.user_files import Files
 
 RECORD = b"trusted.s3"
 BEGIN_BYTES = 16  # of the ciphertext, which the record has
@@ -34,6 +31,16 @@ class EncryptedError(Failure):
     def __init__(self, path: str = "the file") -> None:
         text = f"{path} is encrypted by S3: download it through the S3 gateway"
         super().__init__(Code.ERRNO, text, errno=errno.EOPNOTSUPP)
+
+
+class Files(Protocol):
+    """`dfs.files.user_files.Files`, which depends on this module."""
+
+    client: Client
+
+    async def open(self, inode: int) -> OpenFile: ...
+
+    async def discard(self, directory: int, name: bytes, file: OpenFile) -> None: ...
 
 
 class _Sealed(msgspec.Struct):

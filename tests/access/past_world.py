@@ -133,6 +133,9 @@ class PastWorld:
                 await self.root.ask("DELETE", target)
         await TrashCan(self.client, ROOT).empty(None)
         await self.rig.age()
+        for marker, one in self.model.contents.items():
+            if marker != one.document.content or one.document.is_removed:
+                one.always.clear()  # S3 has moved it out of their reach
 
     async def _move(self, _document):
         """A folder, with the past of all that is in it."""

@@ -189,6 +189,7 @@ def housekeeping(machine: Driver) -> list[object]:
         commands.KeepLost(1, 7),
         commands.SetFeed(True),
         commands.IndexNames(100),
+        commands.OddNamesFlagged(),
         commands.PruneFeed(()),
         commands.ForgetLost(trash.ending(machine.tables, 1 << 62, 100)),
         SetSchedule(Schedule(3600, 2)),

@@ -32,7 +32,8 @@ def follow(tables: Tables, at: bytes, number: int, *, is_replaced: bool) -> None
         return
     if number < next_inode and (states := _states(tables, number)):
         found = _if_stricter(last, states, OWN)
-        if any(_inode_in(past.AsOf(tables, one).get(DENTRIES, at)) != number for one in states):
+        found += (one for one in barriers(tables, number) if _is_of_successor(one))
+        if not all(_had_name(tables, one, at, number) for one in states):
             above = openings.upwards(tables, key_number(at))
             found += openings.in_the_way(openings.barrier(one, OTHER) for one in above)
         _put(tables, number, found)
@@ -49,9 +50,23 @@ def _states(tables: Readable, number: int) -> dict[int, Inode]:
     return {one: Inode.decode(number, row) for one, row in rows if row and Inode.links_of(row)}
 
 
+def _had_name(tables: Readable, snapshot: int, at: bytes, number: int) -> bool:
+    """The names of a directory that the snapshot lacks have no past."""
+    record = next(snapshots.up_to(tables, snapshot), None)
+    if record is None:
+        return True
+    then, directory = past.AsOf(tables, record.number), key_number(at)
+    has_directory = directory < record.next_inode and past.is_named(then, directory)
+    return has_directory and _inode_in(then.get(DENTRIES, at)) == number
+
+
 def _if_stricter(last: Inode, states: dict[int, Inode], whose: int) -> list[Barrier]:
     was_more_open = any(openings.may_admit_more(last, one) for one in states.values())
     return [openings.barrier(last, whose)] if was_more_open else []
+
+
+def _is_of_successor(barrier: Barrier) -> bool:
+    return barrier.until_ns == OTHER and not barrier.is_above
 
 
 def _inode_in(entry: bytes | None) -> int:

@@ -26,6 +26,7 @@ def test_the_mount_has_no_plain_byte(site: Site, alice: Client, bucket: str, way
     other = site.client("alice", gateway=1)
     read = other.get_object(Bucket=bucket, Key="k", Range="bytes=1001-70003", **to_read(way))
     assert read["Body"].read() == DATA[1001:70004]
+    file.unlink()
     file.write_bytes(b"by hand")  # is what everybody sees from now on
     assert alice.get_object(Bucket=bucket, Key="k")["Body"].read() == b"by hand"
 

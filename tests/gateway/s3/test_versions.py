@@ -143,9 +143,7 @@ def test_a_locked_version_stays(site: Site, new_bucket: Callable[..., str], alic
             change()
     newer = alice.put_object(Bucket=bucket, Key="k", Body=b"newer")["VersionId"]
     assert read(alice, bucket, id_, "k") == b"x"
-    file.write_bytes(b"the newer one has no lock")
-    assert refused(alice.get_object, Bucket=bucket, Key="k", VersionId=newer)[0] == 404
-    alice.delete_object(Bucket=bucket, Key="k", VersionId="null")
+    alice.delete_object(Bucket=bucket, Key="k", VersionId=newer)
     with pytest.raises(PermissionError):
         file.unlink()  # as the locked one is back
     alice.put_object_legal_hold(**about, LegalHold={"Status": "OFF"})
@@ -171,14 +169,13 @@ def test_who_may_not_write_removes_no_version(site: Site, alice: Client) -> None
     site.dfs("s3", "bucket", "remove", "adopted")
 
 
-def test_what_a_mount_replaces_leaves_one_null_version(
-    site: Site, alice: Client, kept: str
-) -> None:
+def test_what_a_mount_writes_leaves_one_null_version(site: Site, alice: Client, kept: str) -> None:
     directory = site.mount / "s3" / kept
     for number in range(3):
         (directory / "new").write_bytes(b"by hand")
         (directory / "new").rename(directory / "k")
         put(alice, kept, b"%d" % number, "k")
+        alice.delete_object(Bucket=kept, Key="k")
     assert [id_ for _, id_, _ in versions(alice, kept)].count("null") == 1
     alice.delete_object(Bucket=kept, Key="k", VersionId="null")
     assert "null" not in [id_ for _, id_, _ in versions(alice, kept)]
