@@ -16,6 +16,8 @@ from chunkserver.disk import format as layout
 from chunkserver.disk._header_index import INDEX_NAME
 from chunkserver.disk.block_table import BlockTable
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.encryption import contents_of
+from chunkserver.disk.headers import read_headers
 from chunkserver.disk.store import Store
 from dfs.chunk import bitmaps
 from dfs.errors import Code, Failure
@@ -116,8 +118,10 @@ def _holes(directory: DataDir, handle: int, length_bytes: int) -> int:
     table = bytearray(layout.block_count(length_bytes) * layout.ENTRY_BYTES)
     try:
         with closing(directory.open_apart(handle)) as file:
-            file.pread_into(memoryview(table), layout.TABLE_OFFSET)
+            for header, _ in read_headers(file, directory.path)[:1]:
+                contents = contents_of(file, header, directory.keys)
+                contents.pread_into(memoryview(table), layout.TABLE_OFFSET)
             written = BlockTable(file, bytes(table)).written
-    except OSError:  # it was just deleted, or is damaged, which the scrub reports
+    except OSError, Failure:  # it was just deleted, lacks its key, or is damaged
         return 0
     return bitmaps.touched(0, length_bytes) & ~written

@@ -32,6 +32,7 @@ from dfs.messages.chunks import (
     SyncChunk,
     WriteChunk,
 )
+from dfs.rpc.calls import copy_of
 
 ChainRequest = WriteChunk | ClearBlocks | SyncChunk | CutChunk
 
@@ -95,10 +96,13 @@ def check_version(entry: ReplicaEntry, wanted: int) -> None:
     """Raise Failure STALE_VERSION unless the replica serves the version in the request.
 
     Raises UNAVAILABLE until a leader has confirmed that the disk is not an old copy (`epochs`).
+    If only a missing key prevents the replica's resync, the error says so, and writers wait.
     """
     if not entry.directory.vouched:
         text = f"chunk {entry.handle:x}: no leading master has confirmed its disk yet"
         raise Failure(Code.UNAVAILABLE, text)
+    if entry.missing_key and (wanted, entry.state) != (entry.version, ReplicaState.SETTLED):
+        raise copy_of(entry.missing_key)
     if wanted != entry.version:
         text = (
             f"chunk {entry.handle:x} has version {entry.version} here, the request names {wanted}"

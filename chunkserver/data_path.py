@@ -420,7 +420,8 @@ class DataPath:
             if entry.state is ReplicaState.JOINING and entry.version <= message.version:
                 await self._store.delete(message.handle)  # it has nothing that was acknowledged
         if message.create and not self._store.has(message.handle):
-            return await self._store.create(message.handle, message.version, message.generation)
+            about = message.handle, message.version, message.generation
+            return await self._store.create(*about, key_digest=message.key_digest)
         return self._store.find(message.handle)
 
     def _with_version(self, handle: int, version: int) -> ReplicaEntry:

@@ -26,6 +26,7 @@ from chunkserver import chain
 from chunkserver._next_links import NextLinks
 from chunkserver.disk._group_commit import GroupCommit, NewReplica
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.format import new_header
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, Store
 from chunkserver.fence import Fence
@@ -124,10 +125,10 @@ class NewReplicas:
         if not directory.vouched:
             raise Failure(Code.UNAVAILABLE, f"no leading master has confirmed {directory.path} yet")
         wanted = [
-            NewReplica(chunk.handle, chunk.version, part)
+            NewReplica(new_header(chunk.handle, chunk.version, key_digest=chunk.key_digest), part)
             for chunk, part in zip(message.chunks, parts, strict=True)
         ]
-        with store.turns.enter_idle(new.handle for new in wanted) as idle:
+        with store.turns.enter_idle(chunk.handle for chunk in message.chunks) as idle:
             if len(idle) < len(wanted) or any(map(store.has, idle)):
                 raise Failure(Code.STALE_VERSION, "one of the new chunks has a replica already")
             syncs = await self._commits[directory].create(wanted)

@@ -105,6 +105,8 @@ class ChunkServer:
             about = self.store, Pool(self._endpoint, nursery), self._address, self._ask_leader
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
+            for directory in self.store.directories:
+                directory.keys = packs.storage.key
             admission = ChunkserverAdmission(self._endpoint, data_path.fence, self._ask_leader)
             requests = DiskRequests(self._env, self.store, data_path.waiting.is_forwarding)
             data_path.fence.count_stuck = requests.count_stuck

@@ -1,8 +1,8 @@
 """Decides which files, packs and recipes lanes can read, and revokes them.
 
 Invariants:
-- A published file is open, serves its version, has no known damage, and nobody has its turn. The
-  store calls `ChunkQueues.on_work` before any of that changes, and before it writes.
+- A published file is open, not encrypted, serves its version, has no known damage, and nobody has
+  its turn. The store calls `ChunkQueues.on_work` before any of that changes, and before it writes.
 - A pack is published no longer than the reader relies on its place and its key.
 - Each kind has a limit. Beyond it, the oldest source is revoked.
 
@@ -106,6 +106,8 @@ class Sources:
             return
         entry = store.find(handle)
         if entry.replica is None or entry.damaged or not _is_well(entry.directory):
+            return
+        if entry.replica.key_digest:
             return
         blocks = entry.replica.blocks
         file = OpenFile(handle, entry.version, blocks.file, blocks.length_bytes, blocks.raw_table())

@@ -28,6 +28,7 @@ from chunkserver.disk import changes
 from chunkserver.disk.changes import Part
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END
+from chunkserver.disk.format import Header
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from dfs.errors import Failure
@@ -38,8 +39,7 @@ GROUP_BATCHES = 8  # this bounds the open files, and how long others wait for th
 
 
 class NewReplica(NamedTuple):
-    handle: int
-    version: int
+    header: Header
     data: Part
 
 
@@ -101,8 +101,8 @@ class GroupCommit:
 
     def _write(self, batches: list[_Batch]) -> None:
         for batch in batches:
-            for handle, version, data in batch.wanted:
-                replica = self._directory.create_at(self._incoming.path(handle), handle, version)
+            for header, data in batch.wanted:
+                replica = self._directory.create_at(self._incoming.path(header.handle), header)
                 batch.syncs[replica] = 0  # so that it is discarded after an error
                 changes.write(self._directory, (data,), NO_END, replica)
                 batch.syncs[replica] = replica.begin_sync(clean=True)

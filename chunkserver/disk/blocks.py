@@ -139,11 +139,6 @@ class Blocks:
         with suppress(OSError):
             self._file.load(layout.TABLE_OFFSET, layout.TABLE_BYTES)
 
-    def salvage(self, block: int) -> bytes:
-        """The bytes of a block without verification. Parts that the disk cannot read are zeros."""
-        length = layout.extent(block, self.length_bytes)
-        return sectors.salvage(self._file, DATA_OFFSET + block * BLOCK_BYTES, length)
-
     def _fill(self, view: memoryview, start: int, cached: bool) -> bool:
         position = DATA_OFFSET + start
         got: int | None

@@ -41,7 +41,7 @@ def truncate(directory: DataDir, generation: int, length_bytes: int, replica: Re
 
 def set_blocks_aside(directory: DataDir, blocks: int, replica: Replica) -> None:
     for block in blocks_in(blocks):
-        directory.quarantine_block(replica.handle, block, replica.blocks.salvage(block))
+        directory.quarantine_block(replica.handle, block, replica.salvage(block))
 
 
 def put_zeros(directory: DataDir, first: int, stop: int, replica: Replica) -> None:

@@ -42,7 +42,7 @@ import logging
 import math
 import os
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import TypeVar
@@ -55,6 +55,7 @@ from chunkserver.disk import sectors
 from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk._subdirectories import Subdirectories
+from chunkserver.disk.encryption import Keys, no_keys, required_key
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
@@ -107,6 +108,7 @@ class DataDir:
         self.health = DiskHealth(env, limits, self.lane)
         self.quarantine = Quarantine(env, f"{path}/quarantine", limits.quarantine_bytes)
         self.index = HeaderIndex(env, path)
+        self.keys: Keys = no_keys  # of storage classes
         self.scan_steps = 0  # rises while `scan` makes progress
         self.identity = ""  # from identity.json; "" until it is known
         self.epoch = 0
@@ -334,7 +336,8 @@ class DataDir:
             return True
         with closing(self.open_apart(record.handle)) as file:
             headers = headers_after_stop(file, self.replica_path(record.handle))
-        return bool(headers) and replace(headers[0][0], sequence=0, boot=0, touched=0) == record
+        found = (replace(one, sequence=0, boot=0, touched=0, key_digest=b"") for one, _ in headers)
+        return next(found, None) == record
 
     def scan_file(self, path: str, name: str, damaged: dict[int, str]) -> Header | None:
         """The corrected header of one file; None if it is no replica, or cannot be read.
@@ -373,34 +376,29 @@ class DataDir:
     def _directory_of(self, handle: int) -> str:
         return f"{self.path}/replicas/{handle >> _HANDLES_PER_DIRECTORY_BITS:x}"
 
-    def create(self, handle: int, version: int, generation: int, state: ReplicaState) -> Replica:
+    def create(self, header: Header) -> Replica:
         """Create a replica without data. Its existence is durable. A file in its place is set
         aside.
 
         So after a power loss a missing replica means a loss. A replica that has lost data shows
         that in its header: data that was never synced may be old, but this must not be an error.
         """
-        [replica] = self.create_all({handle: version}, generation, state)
+        replica = self.begin_replica(header, partial(self._open_new, header.handle))
+        try:
+            replica.write_header(durable=True)
+            self.sync_entry(header.handle)
+        except OSError:
+            self.discard_new([replica])
+            raise
         return replica
 
-    def create_all(
-        self,
-        versions: Mapping[int, int],
-        generation: int = 0,
-        state: ReplicaState = ReplicaState.SETTLED,
-    ) -> list[Replica]:
-        """Like `create`, for these handles and versions: all or none. Their names share a sync."""
-        replicas: list[Replica] = []
-        try:
-            for handle, version in versions.items():
-                replicas.append(self._open_new(handle, version, generation, state))
-            for replica in replicas:
-                replica.write_header(durable=True)
-            self.sync_entries(versions)
-        except OSError:
-            self.discard_new(replicas)
-            raise
-        return replicas
+    def begin_replica(self, header: Header, new_file: Callable[[], File]) -> Replica:
+        """Return a replica in a new file, to which nothing is written yet. Needs its key."""
+        if header.key_digest:
+            required_key(self.keys, header.key_digest)
+        about = self._about(self.replica_path(header.handle))
+        replica = Replica.create(new_file(), header, about, boot=self._boot, keys=self.keys)
+        return replica.reporting_to(self.failure)
 
     def discard_new(self, replicas: Sequence[Replica]) -> None:
         """Remove replicas whose creation has failed, and of which nobody knows yet."""
@@ -410,7 +408,7 @@ class DataDir:
             self._env.disk.unlink(self.replica_path(replica.handle))
             self._new_names.pop(replica.handle, None)
 
-    def _open_new(self, handle: int, version: int, generation: int, state: ReplicaState) -> Replica:
+    def _open_new(self, handle: int) -> File:
         self.take(DATA_OFFSET, handle)
         self.index.erase(handle)
         path = self.replica_path(handle)
@@ -422,9 +420,7 @@ class DataDir:
             file.close()
             self.set_aside(handle, "conflicts with a new replica")
             file = self._env.disk.open(path, write=True, create=True)
-        about, boot = self._about(path), self._boot
-        replica = Replica.create(file, handle, version, generation, about, boot=boot, state=state)
-        return replica.reporting_to(self.failure)
+        return file
 
     def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""
@@ -444,8 +440,11 @@ class DataDir:
             rename = partial(self._env.disk.rename, path, self.replica_path(handle))
             self.subdirectories.create_in(self._directory_of(handle), rename)
 
-    def create_at(self, path: str, handle: int, version: int) -> Replica:
+    def create_at(self, path: str, header: Header) -> Replica:
         """Create a replica in a file that is renamed later. Nothing is durable. Raises OSError."""
+        return self.begin_replica(header, partial(self._open_at, path, header.handle))
+
+    def _open_at(self, path: str, handle: int) -> File:
         disk = self._env.disk
         self.take(DATA_OFFSET, handle)
         with self._must_be_permitted():
@@ -453,10 +452,7 @@ class DataDir:
             self.subdirectories.make(os.path.dirname(path))
             if disk.exists(path):
                 disk.unlink(path)
-            file = disk.open(path, write=True, create=True)
-        about = self._about(self.replica_path(handle))
-        replica = Replica.create(file, handle, version, 0, about, boot=self._boot)
-        return replica.reporting_to(self.failure)
+            return disk.open(path, write=True, create=True)
 
     def set_aside_conflict(self, handle: int) -> None:
         """Set aside a file with data that has the name of a new replica."""
@@ -477,7 +473,7 @@ class DataDir:
         try:
             about, writable = self._about(path), self.writable
             return Replica.open(
-                file, handle, about, writable=writable, known=known, boot=self._boot
+                file, handle, about, writable=writable, known=known, boot=self._boot, keys=self.keys
             ).reporting_to(self.failure)
         except OSError as error:
             with closing(file):
@@ -513,7 +509,7 @@ class DataDir:
         self.index.erase(handle)  # now, as an operator may put the file back
 
     def quarantine_block(self, handle: int, block: int, data: bytes) -> None:
-        """Save the bytes of a damaged block (`Blocks.salvage`) before they are replaced.
+        """Save the bytes of a damaged block (`Replica.salvage`) before they are replaced.
 
         They are durable when this returns. Raises OSError.
         """

@@ -14,9 +14,11 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.replica import Replica
 from dfs.errors import Failure
 from dfs.messages.chunks import ReplicaState
+from dfs.rpc.calls import copy_of
 
 T = TypeVar("T")
 
@@ -41,6 +43,7 @@ class ReplicaEntry:
     distrusted: bool = False
     unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
     contradicts_index: bool = False  # its last opening has found another header than the index had
+    missing_key: Failure | None = None  # if its last opening has failed for lack of its key
 
     @property
     def is_lost(self) -> bool:
@@ -58,7 +61,12 @@ class ReplicaEntry:
         return is_same and replica.state is ReplicaState.SETTLED
 
     def open(self) -> Replica:
-        replica = self.directory.open(self.handle, known=self.state if self.recovered else None)
+        try:
+            replica = self.directory.open(self.handle, known=self.state if self.recovered else None)
+        except Failure as failure:
+            self.missing_key = copy_of(failure) if is_key_missing(failure) else None
+            raise
+        self.missing_key = None
         self.contradicts_index = self.is_from_index and not self.describes(replica)
         try:
             replica.blocks.remember_damage(replica.blocks.missing())

@@ -11,7 +11,7 @@
 Header slot, big-endian, zeros up to 512 bytes:
 
          0       8  magic "dfsreplc"
-         8       4  format version (1)
+         8       4  format version: 1, or from level 22 on 3 for an encrypted replica
         12       4  flags: bit 0 CUTTING, bits 1 and 2 the replica's state (`chunks.ReplicaState`)
         16       8  sequence: one more than the slot written before
         24       8  chunk handle
@@ -22,6 +22,9 @@ Header slot, big-endian, zeros up to 512 bytes:
        184       8  boot: the machine's boot during which the slot was written (`Disk.boot`)
        192     128  touched: blocks of the intent that may have been written since the last rest
        320       8  xxh3_64 of the bytes before
+
+Format 3 has the digest of the key at 320, in 16 bytes, and the xxh3_64 after it. Its table and data
+are encrypted, and 512 bytes follow the data (`encryption`). Sizes below do not count these.
 
 Each slot is in a separate sector. There are three, so that a new slot overwrites neither the newest
 one nor the one that the last sync made durable. So if a write is interrupted, an older slot is
@@ -39,7 +42,7 @@ this relies.
 
 Every format, including future ones, begins with the magic and its number. It ends with the xxh3_64
 of all bytes before, followed by zeros. So a program can distinguish a slot of an unknown format
-from a damaged one (`is_of_unknown_format`). The next number is 3, because 2 is taken.
+from a damaged one (`is_of_unknown_format`). The next number is 4, because 2 is taken.
 """
 
 from __future__ import annotations
@@ -49,11 +52,13 @@ import struct
 from msgspec import Struct
 
 from dfs.chunk.checksums import checksum
+from dfs.chunk.segments import KEY_DIGEST_BYTES
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 
 MAGIC = b"dfsreplc"
 FORMAT_VERSION = 1
+ENCRYPTED_VERSION = 3
 FLAG_CUTTING = 1
 _STATE_SHIFT, _STATE_MASK = 1, 3
 
@@ -64,10 +69,15 @@ TABLE_OFFSET = 4096
 ENTRY_BYTES = 8
 TABLE_BYTES = BLOCKS_PER_CHUNK * ENTRY_BYTES
 DATA_OFFSET = 65536
+PADDING_BYTES = 512  # at the end of an encrypted replica's file
 
 _BITMAP_BYTES = BLOCKS_PER_CHUNK // 8
 _FIELDS = struct.Struct(f">8sIIQQQQQ{_BITMAP_BYTES}sQ{_BITMAP_BYTES}s")
 _CHECKSUM = struct.Struct(">Q")
+_CHECKSUM_OFFSETS = {
+    FORMAT_VERSION: _FIELDS.size,
+    ENCRYPTED_VERSION: _FIELDS.size + KEY_DIGEST_BYTES,
+}
 _NUMBER = struct.Struct(">I")  # the number of the format, after the magic
 
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
@@ -87,13 +97,25 @@ class Header(Struct, frozen=True):
     state: ReplicaState = ReplicaState.SETTLED
     boot: int = 0
     touched: int = 0
+    key_digest: bytes = b""  # of the key that encrypts the replica
+
+
+def new_header(
+    handle: int,
+    version: int,
+    generation: int = 0,
+    state: ReplicaState = ReplicaState.SETTLED,
+    key_digest: bytes = b"",
+) -> Header:
+    """Return the header of a replica that is about to be created."""
+    return Header(0, handle, version, generation, 0, state=state, key_digest=key_digest)
 
 
 def pack_header(header: Header) -> bytes:
     """Encode a header as a slot of SLOT_BYTES bytes."""
     fields = _FIELDS.pack(
         MAGIC,
-        FORMAT_VERSION,
+        ENCRYPTED_VERSION if header.key_digest else FORMAT_VERSION,
         (FLAG_CUTTING if header.cutting else 0) | header.state << _STATE_SHIFT,
         header.sequence,
         header.handle,
@@ -104,20 +126,21 @@ def pack_header(header: Header) -> bytes:
         header.boot,
         header.touched.to_bytes(_BITMAP_BYTES, "big"),
     )
+    fields += header.key_digest
     return (fields + _CHECKSUM.pack(checksum(fields))).ljust(SLOT_BYTES, b"\0")
 
 
 def unpack_header(slot: bytes) -> Header | None:
     """Decode a slot. None when it is incomplete, empty, damaged or of an unknown format."""
-    if len(slot) < _FIELDS.size + _CHECKSUM.size:
+    if len(slot) < _FIELDS.size:
         return None
     magic, form, flags, sequence, handle, version, generation, length, intent, boot, touched = (
         _FIELDS.unpack_from(slot)
     )
-    (expected,) = _CHECKSUM.unpack_from(slot, _FIELDS.size)
-    if (magic, form) != (MAGIC, FORMAT_VERSION) or checksum(slot[: _FIELDS.size]) != expected:
+    end = _CHECKSUM_OFFSETS.get(form)
+    if magic != MAGIC or end is None or length > CHUNK_BYTES:
         return None
-    if length > CHUNK_BYTES:
+    if slot[end : end + _CHECKSUM.size] != _CHECKSUM.pack(checksum(slot[:end])):
         return None
     return Header(
         sequence,
@@ -130,6 +153,7 @@ def unpack_header(slot: bytes) -> Header | None:
         ReplicaState(flags >> _STATE_SHIFT & _STATE_MASK),
         boot,
         int.from_bytes(touched, "big"),
+        slot[_FIELDS.size : end],
     )
 
 
@@ -160,12 +184,12 @@ def is_of_unknown_format(slots: bytes) -> bool:
     found = [slots[i * SLOT_BYTES : (i + 1) * SLOT_BYTES] for i in range(SLOTS)]
     marked = [slot for slot in found if slot.startswith(MAGIC) and unpack_header(slot) is None]
     numbers = [_NUMBER.unpack_from(slot.ljust(SLOT_BYTES, b"\0"), len(MAGIC))[0] for slot in marked]
-    unknown = [number for number in numbers if number not in (0, FORMAT_VERSION)]
+    unknown = [number for number in numbers if number not in (0, *_CHECKSUM_OFFSETS)]
     if len(unknown) > len(set(unknown)):
         return True
     ends = [_end_of_fields(slot) for slot in marked]
-    ours = (FORMAT_VERSION, _FIELDS.size)
-    return any(end and (number, end) != ours for number, end in zip(numbers, ends, strict=True))
+    ours = _CHECKSUM_OFFSETS.items()
+    return any(end and (n, end) not in ours for n, end in zip(numbers, ends, strict=True))
 
 
 def _end_of_fields(slot: bytes) -> int:
@@ -198,10 +222,15 @@ def state_after_stop(header: Header, boot: int) -> ReplicaState:
     return max(header.state, since)
 
 
+def data_bytes(header: Header, file_bytes: int) -> int:
+    """Return how much data a file of that size has."""
+    return file_bytes - DATA_OFFSET - (PADDING_BYTES if header.key_digest else 0)
+
+
 def true_length(header: Header, file_bytes: int) -> int:
     """Return the replica's length in bytes, from its header and the file's size (see above)."""
     if header.intent and not header.cutting:
-        return min(max(file_bytes - DATA_OFFSET, header.length_bytes), CHUNK_BYTES)
+        return min(max(data_bytes(header, file_bytes), header.length_bytes), CHUNK_BYTES)
     return header.length_bytes
 
 

@@ -63,7 +63,8 @@ def _with_lost_intent(header: Header, file_bytes: int) -> Header:
     one. The data behind the header's length must not be truncated, and the replica must be compared
     with the others before it serves.
     """
-    if header.intent or header.cutting or file_bytes <= DATA_OFFSET + header.length_bytes:
+    is_longer = layout.data_bytes(header, file_bytes) > header.length_bytes
+    if header.intent or header.cutting or not is_longer:
         return header
     appended = layout.block_bits(header.length_bytes // BLOCK_BYTES, BLOCKS_PER_CHUNK)
     return replace(header, intent=appended, touched=appended)

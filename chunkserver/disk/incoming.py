@@ -22,14 +22,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 
 from chunkserver.disk import sectors
 from chunkserver.disk._header_index import INDEX_NAME
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.format import DATA_OFFSET, Header
+from chunkserver.disk.format import DATA_OFFSET, Header, new_header
 from chunkserver.disk.replica import Replica
 from dfs.messages.chunks import ReplicaState
-from dfs.runtime import Env
+from dfs.runtime import Env, File
 
 log = logging.getLogger(__name__)
 
@@ -46,24 +47,26 @@ class IncomingReplicas:
     def path(self, handle: int) -> str:
         return f"{self._path}/{handle:016x}"
 
-    def begin(self, handle: int, version: int, generation: int) -> Replica:
-        """Create an empty copy. Raises OSError."""
+    def begin(self, handle: int, version: int, generation: int, key_digest: bytes) -> Replica:
+        """Create an empty copy. Raises OSError, or Failure without its key."""
+        header = new_header(handle, version, generation, ReplicaState.JOINING, key_digest)
+        copy = self._directory.begin_replica(header, partial(self._open_new, handle))
+        try:
+            copy.write_header()
+            self._env.disk.sync_directory(self._path)
+        except OSError:
+            copy.close()
+            raise
+        return copy
+
+    def _open_new(self, handle: int) -> File:
         self._directory.take(DATA_OFFSET)
         self._directory.free_space_for_name(handle)
         self._env.disk.make_directory(self._path)
         path = self.path(handle)
         if self._env.disk.exists(path):
             self._env.disk.unlink(path)
-        file = self._env.disk.open(path, write=True, create=True)
-        boot, state = self._env.disk.boot(), ReplicaState.JOINING
-        copy = Replica.create(file, handle, version, generation, path, boot=boot, state=state)
-        try:
-            copy.write_header()
-            self._env.disk.sync_directory(self._path)
-        except OSError:
-            file.close()
-            raise
-        return copy.reporting_to(self._directory.failure)
+        return self._env.disk.open(path, write=True, create=True)
 
     def admit(self, handle: int) -> None:
         """Rename the copy into DIR/replicas. Durable. Raises OSError."""

@@ -243,7 +243,9 @@ class ReplicaMover:
     async def _move(self, entry: ReplicaEntry, source: DataDir, target: DataDir) -> None:
         """Raises Failure if a disk refuses, or a block is damaged."""
         arrivals = IncomingReplicas(self._env, target)
-        begin = partial(arrivals.begin, entry.handle, entry.version, entry.generation)
+        async with self._store.turns.enter(entry.handle):
+            key_digest = await self._store.key_digest(self._store.find(entry.handle))
+        begin = partial(arrivals.begin, entry.handle, entry.version, entry.generation, key_digest)
         copy = await target.run(begin, waits=True)
         move = Move(entry, source, target, arrivals, copy)
         taken_over = False

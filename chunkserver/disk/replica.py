@@ -37,7 +37,7 @@ run in any thread while writes go on. `end_sync` records what is durable.
 
 Errors: Failure CORRUPT when stored data does not match its checksum, and OSError from the file.
 After an OSError in a change the replica is `broken`. The caller must close it and open it again,
-which recovers it.
+which recovers it. The same holds if its key is withdrawn (`encryption`).
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.deferred_size import DeferredSize, End
+from chunkserver.disk.encryption import Keys, contents_of, is_key_missing, no_keys
 from chunkserver.disk.format import DATA_OFFSET, TABLE_BYTES, TABLE_OFFSET, Header
 from chunkserver.disk.headers import Headers, headers_after_stop, read_headers
 from dfs.errors import Code, Failure
@@ -79,22 +80,15 @@ class Replica:
 
     @classmethod
     def create(
-        cls,
-        file: File,
-        handle: int,
-        version: int,
-        generation: int,
-        about: str,
-        *,
-        boot: int = 1,
-        state: ReplicaState = ReplicaState.SETTLED,
+        cls, file: File, header: Header, about: str, *, boot: int = 1, keys: Keys = no_keys
     ) -> Replica:
-        """Create a replica in a new, empty file.
+        """Create a replica in a new, empty file. `header` is from `format.new_header`.
 
         Its first write, or `write_header`, writes a header.
         """
-        headers = Headers.fresh(file, Header(0, handle, version, generation, 0, state=state), boot)
-        return cls(file, headers, Blocks(file, BlockTable(file), 0, about), about)
+        contents = contents_of(file, header, keys)
+        blocks = Blocks(contents, BlockTable(contents), 0, about)
+        return cls(file, Headers.fresh(file, header, boot), blocks, about)
 
     @classmethod
     def open(
@@ -106,6 +100,7 @@ class Replica:
         writable: bool = True,
         known: ReplicaState | None = None,
         boot: int = 1,
+        keys: Keys = no_keys,
     ) -> Replica:
         """Open and recover a replica. Raises Failure CORRUPT without a valid header of this chunk.
 
@@ -119,13 +114,14 @@ class Replica:
         header = found[0][0]
         state = layout.state_after_stop(header, boot) if known is None else known
         header = replace(header, state=state)
-        entries, size = sectors.read_start(file, TABLE_OFFSET, TABLE_BYTES), file.size()
-        length = layout.true_length(header, size)
-        table = BlockTable(file, entries[: layout.block_count(length) * layout.ENTRY_BYTES])
+        contents = contents_of(file, header, keys)
+        entries = sectors.read_start(contents, TABLE_OFFSET, TABLE_BYTES)
+        length = layout.true_length(header, file.size())
+        table = BlockTable(contents, entries[: layout.block_count(length) * layout.ENTRY_BYTES])
         headers = Headers.found(file, found, header, boot)
-        replica = cls(file, headers, Blocks(file, table, length, about), about)
+        replica = cls(file, headers, Blocks(contents, table, length, about), about)
         if known is None:
-            replica._recover(size, writable=writable)
+            replica._recover(contents.size(), writable=writable)
         return replica
 
     def _recover(self, file_bytes: int, *, writable: bool) -> None:
@@ -142,8 +138,9 @@ class Replica:
         power_was_lost = self.state is ReplicaState.LOST or self._headers.is_of_another_boot
         is_short_for_a_reason = power_was_lost and bool(newest.intent)
         is_longer, is_shorter = file_bytes > expected, file_bytes < expected
-        if writable and (is_longer or (is_shorter and is_short_for_a_reason)):
-            self._file.truncate(expected)
+        is_cut = newest.cutting and not is_shorter  # perhaps without clearing its padding
+        if writable and (is_longer or is_cut or (is_shorter and is_short_for_a_reason)):
+            self.blocks.file.truncate(expected)
             file_bytes = expected
         whole = layout.block_count(self.length_bytes)
         if file_bytes < expected:
@@ -182,6 +179,11 @@ class Replica:
     @property
     def state(self) -> ReplicaState:
         return self._headers.newest.state
+
+    @property
+    def key_digest(self) -> bytes:
+        """That of the key that encrypts it; b"" for none."""
+        return self._headers.newest.key_digest
 
     @property
     def length_bytes(self) -> int:
@@ -372,6 +374,13 @@ class Replica:
 
     # -- verifying
 
+    def salvage(self, block: int) -> bytes:
+        """The stored bytes of a block, neither verified nor decrypted. Bad sectors are zeros."""
+        length = layout.extent(block, self.length_bytes)
+        if self.key_digest:
+            length += -length % sectors.SECTOR_BYTES
+        return sectors.salvage(self._file, DATA_OFFSET + block * BLOCK_BYTES, length)
+
     def verify_blocks(self, blocks: int, *, writable: bool) -> int:
         """Verify these blocks on the disk against the checksums in memory.
 
@@ -469,16 +478,16 @@ class _Breaking:
 
     def __enter__(self) -> None: ...
 
-    def __exit__(self, kind: object, error: object, trace: object) -> None:
-        if isinstance(error, OSError):
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, OSError) or is_key_missing(error):
             self._replica.broken = True
             if self._length is not None:
                 self._truncate_back(DATA_OFFSET + self._length)
 
     def _truncate_back(self, file_bytes: int) -> None:
-        file = self._replica._file
+        file = self._replica.blocks.file
         try:
             if file.size() > file_bytes:
                 file.truncate(file_bytes)
-        except OSError as error:
+        except (OSError, Failure) as error:
             log.warning("%s: cannot free a failed write: %s", self._replica._about, error)

@@ -38,9 +38,10 @@ from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
+from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
-from chunkserver.disk.format import Header, block_bits, block_count
+from chunkserver.disk.format import Header, block_bits, block_count, new_header
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
@@ -252,6 +253,10 @@ class Store(ReplicaIndex):
             self._note(entry, replica)
             raise self._named(error) from None
 
+    async def key_digest(self, entry: ReplicaEntry) -> bytes:
+        """Return that of the key that encrypts the replica; b"" for none."""
+        return (entry.replica or await self._opened(entry)).key_digest
+
     async def warm(self, entry: ReplicaEntry, offset: int, length_bytes: int) -> bool:
         """Read a range into the page cache. This needs no turn, as the data is not used.
 
@@ -379,10 +384,11 @@ class Store(ReplicaIndex):
         version: int,
         generation: int,
         state: ReplicaState = ReplicaState.SETTLED,
+        key_digest: bytes = b"",
     ) -> ReplicaEntry:
         """Create a replica without data."""
         directory = self.place(handle)
-        work = partial(directory.create, handle, version, generation, state)
+        work = partial(directory.create, new_header(handle, version, generation, state, key_digest))
         return self.add_created(directory, await directory.run(work, waits=True))
 
     def add_created(self, directory: DataDir, replica: Replica) -> ReplicaEntry:
@@ -714,7 +720,7 @@ class Store(ReplicaIndex):
         except Failure as error:
             if error.code is Code.CORRUPT:
                 await self.lose(entry, error.message)
-            else:
+            elif not is_key_missing(error):
                 note_unreadable(self.damage, entry)
             raise self._named(error) from None
         self._has_opened(entry, replica)

@@ -201,7 +201,8 @@ class PackService:
         """Make a replica by repair's copy, with this server's own reader as the source."""
         order: UnpackChunk = request.message
         shape = (await self.reader.recipe(order.handle, order.recipe)).shape
-        fetch = FetchReplica(order.handle, order.version, (self._address,), 0, order.recipe)
+        source = (self._address,)
+        fetch = FetchReplica(order.handle, order.version, source, 0, order.recipe, order.key_digest)
         await copier.handle(Request(fetch, request.payload, request.connection))
         generation = CUT_GENERATION if order.is_cut else UNPACKED_GENERATION
         digest = checksum(shape.checksums)

@@ -1,4 +1,4 @@
-"""The keys and the outside buckets that this server has for packs.
+"""The keys of storage classes, and the outside buckets, that this server has.
 
 Both are files in directories of this machine, and are read again every few seconds. Masters learn
 only names, digests, and whether a bucket works.

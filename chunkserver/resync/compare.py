@@ -28,6 +28,7 @@ class Table:
     damaged: frozenset[int]
     doubtful: frozenset[int]
     end: End = NO_END  # the file's deferred size
+    key_digest: bytes = b""
 
     @staticmethod
     def of(address: str, message: ReplicaTable, packed: bytes) -> Table:
@@ -41,6 +42,7 @@ class Table:
             frozenset(layout.blocks_in(layout.unpack_bitmap(message.damaged))),
             frozenset(layout.blocks_in(layout.unpack_bitmap(message.doubtful))),
             End(message.note, message.end_bytes),
+            message.key_digest,
         )
 
     def is_good(self, block: int, length_bytes: int) -> bool:

@@ -72,7 +72,8 @@ class Copier:
         handle, version = message.handle, message.version
         wanted = await self._peers.table(source, ReadTable(handle, version, message.recipe))
         self._refuse_member(handle, version)
-        reply = await self._member.fence(handle, version, joining=True)
+        key_digest = message.key_digest if message.recipe else wanted.key_digest
+        reply = await self._member.fence(handle, version, joining=True, key_digest=key_digest)
         mine = Table.of("", reply.message, b"".join(reply.payload))
         entry = self._store.find(handle)
         await self._shorten(message, entry, wanted.length_bytes)

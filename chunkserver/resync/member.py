@@ -55,10 +55,12 @@ class ResyncMember:
             ReadTable: self._table,
         }
 
-    async def fence(self, handle: int, version: int, *, joining: bool) -> Reply:
+    async def fence(
+        self, handle: int, version: int, *, joining: bool, key_digest: bytes = b""
+    ) -> Reply:
         """Handle `FenceReplica`. The source also calls this for its own replica."""
         async with self._store.turns.enter(handle):
-            entry = await self._to_fence(handle, version, joining)
+            entry = await self._to_fence(handle, version, joining, key_digest)
             if not entry.directory.vouched:
                 await self._store.run(entry, lambda r: r.doubt())  # no server may copy from it
             if entry.version > version:
@@ -81,12 +83,22 @@ class ResyncMember:
                 await self._store.change(entry, lambda r: r.fence(version, joining), waits=True)
             return self._store.reports([handle])[0]
 
-    async def _to_fence(self, handle: int, version: int, joining: bool) -> ReplicaEntry:
+    async def _to_fence(
+        self, handle: int, version: int, joining: bool, key_digest: bytes
+    ) -> ReplicaEntry:
+        """An empty replica, or one from before the chunk was packed, may have another key."""
+        store = self._store
         if joining:
             await self._remove_unusable(handle)
-            if not self._store.has(handle):
-                return await self._store.create(handle, version, 0, ReplicaState.JOINING)
-        return self._store.find(handle)
+        if not joining or store.has(handle):
+            entry = store.find(handle)
+            is_outside = entry.version <= version and (
+                joining or entry.state is ReplicaState.JOINING
+            )
+            if not is_outside or await store.key_digest(entry) == key_digest:
+                return entry
+            await store.delete(handle)
+        return await store.create(handle, version, 0, ReplicaState.JOINING, key_digest)
 
     async def _remove_unusable(self, handle: int) -> None:
         """Remove an unreadable replica, since a new one could not be created beside it.
@@ -108,7 +120,9 @@ class ResyncMember:
 
     async def _fence(self, request: Request) -> Reply:
         message: FenceReplica = request.message
-        return await self.fence(message.handle, message.version, joining=message.joining)
+        return await self.fence(
+            message.handle, message.version, joining=message.joining, key_digest=message.key_digest
+        )
 
     async def _blocks(self, request: Request) -> Done:
         message: SettleBlocks = request.message
@@ -204,6 +218,7 @@ def describe(replica: Replica) -> Reply:
         doubtful=layout.pack_bitmap(replica.blocks.doubtful),
         note=note,
         end_bytes=end_bytes,
+        key_digest=replica.key_digest,
     )
     packed = replica.blocks.packed_table()
     return Reply(table, (packed,) if packed else ())

@@ -40,6 +40,7 @@ from dfs.messages.chunks import (
     FenceReplica,
     ReadFenced,
     ReplicaState,
+    ReplicaTable,
     SettleBlocks,
 )
 from dfs.messages.cluster import SettleChunk, Settled
@@ -84,8 +85,10 @@ class ResyncSource:
         entry = self._store.find(message.handle)
         if entry.version == message.version and entry.state is ReplicaState.SETTLED:
             return await self._result(entry, 0)  # a repeated request: the first answer was lost
-        await self._fence_self(entry, message.version)
-        peers = await self._fence_others(message)
+        key_digest = await self._fence_self(entry, message.version)
+        peers = await _all_of(
+            [partial(self._fence, message, key_digest, at) for at in message.chain]
+        )
         await self._repair(entry, message.version, peers)
         own = await self._own_table(entry)
         if (end := furthest_end(own, peers)) != own.end:
@@ -107,23 +110,24 @@ class ResyncSource:
 
     # -- fences
 
-    async def _fence_self(self, entry: ReplicaEntry, version: int) -> None:
+    async def _fence_self(self, entry: ReplicaEntry, version: int) -> bytes:
+        """Returns the digest of the replica's key."""
         if entry.state is ReplicaState.JOINING:
             text = f"{self._address}: chunk {entry.handle:x} is not complete here: no source"
             raise Failure(Code.NO_REPLICA, text, detail=self._address)
-        await self._member.fence(entry.handle, version, joining=False)
+        table: ReplicaTable = (
+            await self._member.fence(entry.handle, version, joining=False)
+        ).message
+        return table.key_digest
 
     def _must_be_fenced(self, entry: ReplicaEntry, version: int) -> None:
         if entry.version != version:
             text = f"{self._address}: chunk {entry.handle:x} went on to version {entry.version}"
             raise Failure(Code.STALE_VERSION, text, detail=self._address)
 
-    async def _fence_others(self, message: SettleChunk) -> Sequence[Table]:
-        return await _all_of([partial(self._fence, message, address) for address in message.chain])
-
-    async def _fence(self, message: SettleChunk, address: str) -> Table:
+    async def _fence(self, message: SettleChunk, key_digest: bytes, address: str) -> Table:
         joining = address in message.joining
-        asked = FenceReplica(message.handle, message.version, joining)
+        asked = FenceReplica(message.handle, message.version, joining, key_digest)
         return await self._peers.fenced(address, asked)
 
     # -- this replica first

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
+from chunkserver.disk.encryption import Keys, contents_of, no_keys
 from chunkserver.disk.format import DATA_OFFSET, ENTRY_BYTES, TABLE_BYTES, TABLE_OFFSET
 from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES
@@ -23,15 +24,17 @@ class Precheck:
     `suspects` is a bitmap of blocks. `bad_header`: a header slot is suspect.
     """
 
-    def __init__(self, file: File, handle: int) -> None:
-        self._file = file
+    def __init__(self, file: File, handle: int, keys: Keys = no_keys) -> None:
         start = sectors.salvage(file, 0, TABLE_OFFSET + TABLE_BYTES, uncached=True)
         slots = start[: layout.HEADER_BYTES]
         found = layout.valid_headers(slots)
         self.bad_header = not found or bool(layout.bad_slots(slots, handle))
         self.length_bytes = layout.true_length(found[0][0], file.size()) if found else 0
         self.suspects = 0
+        self._file = contents_of(file, found[0][0], keys) if found else file
         self._table = start[TABLE_OFFSET:]
+        if self._file is not file:
+            self._table = sectors.salvage(self._file, TABLE_OFFSET, TABLE_BYTES, uncached=True)
 
     def look(self, offset: int, length_bytes: int) -> None:
         """Check a range of the data. It has to begin at a block."""

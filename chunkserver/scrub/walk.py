@@ -31,6 +31,7 @@ import trio
 from chunkserver.disk import format as layout
 from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
@@ -213,6 +214,8 @@ class Walk:
             try:
                 return await self._verify_replica(handle)
             except Failure as failure:
+                if is_key_missing(failure):
+                    return 0  # which `dfs status` reports; the other replicas must not wait for it
                 _log_unverified(handle, failure)
             failures += 1
             delay_s = backoff.delay_s(failures, first_s=_RETRY_S, most_s=_RETRY_MAX_S)
@@ -319,7 +322,7 @@ def _begin_precheck(directory: DataDir, handle: int, length_bytes: int) -> tuple
     """Read the header and the first data. A pause between them would cost another seek."""
     file = directory.open_apart(handle)
     try:
-        precheck = Precheck(file, handle)
+        precheck = Precheck(file, handle, directory.keys)
         precheck.look(0, length_bytes)
         return file, precheck
     except BaseException:

@@ -39,7 +39,7 @@ from dfs.namespace import queries
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, takes_back, when_restored
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import AT_REST, TWO_WAY_TIERS
+from dfs.upgrade.levels import AT_REST, ENCRYPTED_REPLICAS, TWO_WAY_TIERS
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail
@@ -185,7 +185,27 @@ async def set_class(
         answer = await client.perform(SetClass(inode, number, caller, first_index, home_class))
         assert isinstance(answer, ClassSet), answer
         if not (first_index := answer.next_index):
-            return
+            break
+    if key_of(number) and isinstance(client, Client):
+        await encrypt_contents(client, inode)
+
+
+async def encrypt_contents(client: Client, inode: int) -> bool:
+    """Move a small file whose class has a key from the masters to a chunk.
+
+    Returns False if it stays, since the cluster's upgrade is not over.
+    """
+    shard = await client.client_of(inode)
+    question = partial(queries.inode_record, number=inode)
+    row = await shard.shared.rows.ask(question, Wanted(inode))
+    if not (row.contents and row.size_bytes and key_of(row.storage_class)):
+        return True
+    file = await shard.open_file(inode, ROOT, write=False)
+    try:
+        await file.encrypt_contents()
+    finally:
+        await file.close()
+    return shard.shared.sessions.level >= ENCRYPTED_REPLICAS
 
 
 async def freeze(client: Client) -> None:

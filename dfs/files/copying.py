@@ -95,6 +95,7 @@ class Copier(TreeCopy):
             mode = await self._first_mode(like, directory)
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
+                await new.protect_like(replaces)
                 await new.take_class(await self._class_of(new.attributes, like))
                 if self._exact:
                     await keep_home(self._client, like, new.attributes)

@@ -65,15 +65,18 @@ async def restore(
             async with await NewFile.begin(writer, directory, 0o600, replaces=True) as new:
                 made = new.attributes
                 protection = await protection_in(files.client, frozen, shard_of(directory))
+                if old is not None and key_of(old.storage_class):
+                    await new.protect_like(old)
+                elif old is not None or not key_of(made.storage_class):
+                    await new.protect_as(protection)
                 await version.copy_to(new.file)
                 inode = (await new.finish()).inode
 
                 async def adjust(place: FinalName) -> None:
                     if place.old is None:
                         await as_new(inode)
-                        inherited = new.attributes.storage_class
                         own = await number_in(files.client, frozen, shard_of(directory))
-                        await new.take_class(when_restored(own, inherited))
+                        await new.take_class(when_restored(own, made.storage_class))
                         await keep_home(files.client, frozen, made)
                     elif not key_of(place.old.storage_class):
                         await new.protect_as(protection)

@@ -176,6 +176,11 @@ class NewFile:
             await set_class(client, inode, storage_class, ROOT)
             self._storage_class = storage_class
 
+    async def protect_like(self, old: Attributes | None) -> None:
+        """Take the key that `inherit` would take from that file. It has to precede the data."""
+        if old is not None and key_of(old.storage_class):
+            await self.protect_as(await for_replacement(self.files.client, old))
+
     async def protect_as(self, storage_class: int) -> None:
         """Give the file the class of the one whose data it gets, if that is encrypted."""
         if key_of(storage_class) not in (0, key_of(self._storage_class)):

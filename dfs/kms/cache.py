@@ -103,7 +103,8 @@ class KeyCache:
 
     def find(self, digest: bytes) -> bytes | None:
         """Return the key with that digest, or None if it is unknown. Raises like `get`."""
-        same = [one for one in self._entries.items() if one[1].wrapped.digest == digest.hex()]
+        entries = list(self._entries.items())  # in one step, since disks' threads call this
+        same = [one for one in entries if one[1].wrapped.digest == digest.hex()]
         return self._key_of(*max(same, key=lambda one: bool(one[1].key))) if same else None
 
     def held(self) -> dict[str, bytes]:

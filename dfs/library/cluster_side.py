@@ -176,6 +176,8 @@ class ClusterSide:
                 await self._mode_in(place.parent, permissions & 0o777),
             )
             new = await NewFile.begin(*how, replaces=old is not None, is_long=is_long)
+            async with new:
+                await new.protect_like(old)
         return ClusterTarget(self._session, new, place, exclusive=exclusive)
 
     @asynccontextmanager

@@ -15,6 +15,9 @@ new version and serve nobody. It compares their checksum tables with its own and
 that differ (`SettleBlocks`). Then it lets them serve the new version (`EndSettling`), itself last.
 Every step may be repeated.
 
+From level 22 on, a message that may create a replica has the `key_digest` of the key that encrypts
+it, if any. That key never encrypts a payload. A server without it answers DISK (`KEY_ERRNOS`).
+
 A client with a credential adds the `token` of the chunk's location (`dfs.chunk.tokens`).
 
 Errors: STALE_VERSION, NO_REPLICA, CORRUPT, DISK (errno EIO, ENOSPC, EROFS; `detail` is the address
@@ -61,6 +64,7 @@ class WriteChunk(Message, tag=110):
     end_bytes: int = 0
     runs: tuple[int, ...] = ()
     token: bytes = b""
+    key_digest: bytes = b""
 
 
 class ChunkChanged(Message, tag=129):
@@ -93,6 +97,7 @@ class ClearBlocks(Message, tag=130):
     create: bool = False
     session: int = 0
     token: bytes = b""
+    key_digest: bytes = b""
 
 
 class GetDataMap(Message, tag=131):
@@ -141,6 +146,7 @@ class CutChunk(Message, tag=112):
     create: bool = False
     session: int = 0
     token: bytes = b""
+    key_digest: bytes = b""
 
 
 class FenceSession(Message, tag=126):
@@ -219,6 +225,7 @@ class FenceReplica(Message, tag=117):
     handle: int
     version: int
     joining: bool = False
+    key_digest: bytes = b""
 
 
 class ReplicaTable(Message, tag=118):
@@ -236,6 +243,7 @@ class ReplicaTable(Message, tag=118):
     doubtful: bytes = b""
     note: int = 0
     end_bytes: int = 0
+    key_digest: bytes = b""
 
 
 class SettleBlocks(Message, tag=119):

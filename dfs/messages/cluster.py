@@ -283,6 +283,7 @@ class FetchReplica(Message, tag=152):
     sources: tuple[str, ...]
     bytes_per_s: int = 0
     recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
+    key_digest: bytes = b""  # for the replica of a packed chunk; any other has its source's key
 
 
 class Suspicion(Message, tag=153):

@@ -269,6 +269,9 @@ class ChunkLocation(Message, tag=85):
 
     From level 10 on, for disk caches: `founding` is the id that makes the handle unique among all
     clusters, or 0. `has_key`: the storage class of the chunk or of its file encrypts.
+
+    From level 22 on: `key_class` is the storage class whose key encrypts the chunk as it is stored,
+    or 0. A writer that creates its replicas names the `key_digest`.
     """
 
     index: int
@@ -286,6 +289,8 @@ class ChunkLocation(Message, tag=85):
     founding: int = 0
     has_key: bool = False
     token: bytes = b""  # only in answers to a credential (`dfs.chunk.tokens`)
+    key_class: int = 0
+    key_digest: bytes = b""
 
 
 class Borrowed(Message, tag=490):
@@ -341,6 +346,7 @@ class ChunksTaken(Message, tag=72):
     wanted: int
     chains: tuple[tuple[Replica, ...], ...]
     tokens: tuple[bytes, ...] = ()  # for a credential: one for each chunk
+    key_digests: tuple[bytes, ...] = ()  # of the classes' keys, by `storage_classes.key_of`
 
 
 class MoveAway(Message, tag=80):

@@ -335,6 +335,7 @@ class ExtentPlan(Message, tag=633):
     inode: int = 0
     similar: ChunkLocation | None = None
     is_unchanged: bool = False
+    storage_class: int = 0  # of the file, once the round has landed
 
 
 class NewChunk(Message, tag=634):
@@ -345,6 +346,7 @@ class NewChunk(Message, tag=634):
     has_replicas: bool
     bases: tuple[tuple[int, bytes], ...] = ()
     is_due: bool = False  # from level 9 on: the source has packed it, so its age does not count
+    key_class: int = 0
 
 
 class StageRows(Message, tag=635):

@@ -18,6 +18,7 @@ class FirstData(Message, tag=1120):
     length_bytes: int
     checksums: bytes
     token: bytes = b""
+    key_digest: bytes = b""
 
 
 class CreateChunks(Message, tag=1121):

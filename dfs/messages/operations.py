@@ -308,6 +308,7 @@ class AllocateChunks(Message, tag=32):
     replicas: tuple[tuple[int, ...], ...] = ()
     wanted: int = 0
     first_handle: int = 0  # 0: the next free ones
+    key_class: int = 0  # the storage class whose key encrypts the replicas; from level 22 on
 
 
 class DropReplicas(Message, tag=33):
@@ -360,7 +361,10 @@ class ReplaceChunk(Message, tag=36):
     count these. Nothing changes if a base is gone.
 
     With a `caller` (from level 14 on) the copy contains a write. If the chunk is replaced, that is
-    committed in the same step, as by a `CommitWrite` with the last four fields.
+    committed in the same step, as by a `CommitWrite` with that and the next three fields.
+
+    With a `contents_version` (from level 22 on) the copy is that of a small file's row, which it
+    replaces if the file still has that `data_version`. Neither this nor any time changes.
     """
 
     inode: int
@@ -376,6 +380,8 @@ class ReplaceChunk(Message, tag=36):
     end_bytes: int = 0
     mtime_ns: int | None = None
     written_ns: int | None = None
+    key_class: int = 0  # as in `AllocateChunks`
+    contents_version: int = 0
 
 
 class QuotaState(enum.IntEnum):

@@ -255,6 +255,7 @@ class UnpackChunk(Message, tag=557):
     version: int
     recipe: tuple[int, int]
     is_cut: bool = False  # the chunk's end is erased. From level 10 on
+    key_digest: bytes = b""  # of the key that encrypts the replica. From level 22 on
 
 
 class InspectStorage(Message, tag=558):

@@ -148,6 +148,7 @@ class Extents:
             return
         place, extent = place_of(self._round.mark.token, at), Extent.decode(value)
         own = StoredChunk(self._shared, Place(PRESENT, plan.inode or place.inode, place.index))
+        own.locations.use_key_of(plan.storage_class)
         table = await self._link.ask(GetTable(place), Table)
         theirs = BlockTable(_checksums(table), bitmaps.decode(table.with_data))
         equal = await self._equal_blocks(place, theirs, own) if plan.similar else 0
@@ -235,13 +236,16 @@ class _Builder:
 
     async def _try(self, generation: int) -> tuple[int, NewChunk]:
         bases = await self._copies.bases(self._similar, self._kept) if self._similar else {}
-        target = await self._shared.places.get(self._shared.servers.to_avoid())
+        key_class = self._own.locations.key_class
+        target = await self._shared.places.get(self._shared.servers.to_avoid(), key_class)
         self.began_at = self._shared.env.clock.boottime()
         pieces = self._pieces(self._kept & ~sum(bases.values()))
         blocks = await self._copies.fill(target.handle, target, generation, pieces)
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())
         servers = tuple(replica.server for replica in target.replicas)
-        return target.handle, NewChunk(servers, target.wanted, blocks > 0, lent)
+        return target.handle, NewChunk(
+            servers, target.wanted, blocks > 0, lent, key_class=key_class
+        )
 
     async def _pieces(self, copied: int) -> AsyncGenerator[tuple[int, Buffer]]:
         """Yield offset and data in order. The last piece is not filled up with zeros."""

@@ -16,7 +16,7 @@ from dfs.moves import checks, credentials
 from dfs.moves.sides import Side
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
-from dfs.upgrade.levels import BIRTH_TIMES, OPEN_FILES
+from dfs.upgrade.levels import BIRTH_TIMES, ENCRYPTED_REPLICAS, OPEN_FILES
 
 
 class Preview(NamedTuple):
@@ -41,10 +41,12 @@ async def preview(router: Client, move: Move) -> Preview:
     if names and (taken := (await snapshots.listed(source.client)).snapshots):
         text = f"its credentials lose access to {counted(len(taken), 'snapshot')} and to the trash"
         warnings.append(f"{text}: restores from before the move will need the cluster key")
-    if await _has_encrypted_files(source, move.source):
+    target = await router.client_in(move.shard)
+    encrypts_replicas = await snapshots.has_level(target, ENCRYPTED_REPLICAS)
+    if not encrypts_replicas and await _has_encrypted_files(source, move.source):
         text = f"encrypted files will be in plain text in shard {move.shard} until they are packed"
         warnings.append(f"{text}: run `dfs class apply {path}` after the move")
-    if not await snapshots.has_level(await router.client_in(move.shard), BIRTH_TIMES):
+    if not await snapshots.has_level(target, BIRTH_TIMES):
         text = "the trash will take all files for new, and keep them only briefly"
         warnings.append(f"{text}: finish the upgrade of shard {move.shard} first")
     return Preview(names, warnings)

@@ -1,7 +1,7 @@
 """The storage class of an inode, from level 4 on. `dfs.messages.classes` says what a class is.
 
 Inodes and chunks have the number of their class. Its high bits say which key encrypts the class's
-packs, 0 for none, so the rules here need no table of classes.
+data, 0 for none, so the rules here need no table of classes.
 
 A new inode inherits the class of its directory, and keeps it when it is renamed. So a file that was
 moved into an encrypted directory would stay unencrypted. Such renames and links are refused with

@@ -118,6 +118,7 @@ PLAIN_NAMES = 22  # the level from which the masters refuse plain names in encry
 ERASED_INODES = 22  # the level from which the masters keep the numbers of erased inodes
 CLOSED_PAST = 22  # the level from which opening a directory does not open its trash
 OWN_RETENTION = 22  # the level from which a removed tree prolongs only the names that went with it
+ENCRYPTED_REPLICAS = 22  # the level from which a class's key encrypts replicas, too
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -135,6 +135,7 @@ _classify(
     replicas=_many(SERVERS, 1),
     wanted=SMALL,
     first_handle=HANDLE,
+    key_class=NUMBER,
 )
 _classify(
     ops.DropReplicas, inode=INODE, index=NUMBER, handle=HANDLE, version=NUMBER, failed=SERVERS
@@ -157,6 +158,8 @@ _classify(
     end_bytes=NUMBER,
     mtime_ns=SIGNED | None,
     written_ns=SIGNED | None,
+    key_class=NUMBER,
+    contents_version=NUMBER,
 )
 _classify(
     ops.TakeRoom,

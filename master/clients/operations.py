@@ -173,7 +173,8 @@ class Operations:
         assert isinstance(taken, NumbersTaken), taken
         known = {server: address for server, address, _ in queries.servers(self._tables)}
         chains = tuple(tuple(Replica(s, known.get(s, "")) for s in chain) for chain in placed)
-        return ChunksTaken(taken.first, self._limits.chunk_replicas, chains)
+        keys = storage_classes.key_digests(self._tables)
+        return ChunksTaken(taken.first, self._limits.chunk_replicas, chains, key_digests=keys)
 
     async def _move_away(self, request: Request) -> Done:
         message: MoveAway = request.message

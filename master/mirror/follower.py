@@ -144,23 +144,23 @@ class Follower:
             return ExtentPlan(is_staged=True)
         copy = records.copy_of(tables, site.epoch, Extent.decode(asked.value))
         former = tables.get(SETTINGS, records.staged_key(round, at[:8] + records.FORMER))
-        candidates = [key_number(at)]
+        candidates, storage_class = [key_number(at)], self._class_after(round, at)
         if former and (replaced := find_inode(tables, decode_number(former))):
             # Shared blocks would stay under the key of the replaced file, or under none.
-            has_same_key = key_of(replaced.storage_class) == self._key_after(round, at)
+            has_same_key = key_of(replaced.storage_class) == key_of(storage_class)
             candidates += [replaced.number] if has_same_key else []
         for inode in candidates:
             with ignoring(errno.ENOENT, errno.EIO):  # its chunk is not in the map
                 found = chunkmap.describe_in(tables, tables, inode, site_rows.index_of(at)).chunks
                 if found and past.is_named(tables, inode):
                     row = staging.staged_row(tables, round, site_rows.position(INODES, at[:8]))
-                    return ExtentPlan(False, copy, inode, found[0], row is None)
-        return ExtentPlan(copy=copy)
+                    return ExtentPlan(False, copy, inode, found[0], row is None, storage_class)
+        return ExtentPlan(copy=copy, storage_class=storage_class)
 
-    def _key_after(self, round: int, at: bytes) -> int:
-        """Return the key of the file at that position once the round has landed; 0 for none."""
+    def _class_after(self, round: int, at: bytes) -> int:
+        """Return the class of the file at that position once the round has landed."""
         row = staging.row_after(self._tables, round, site_rows.position(INODES, at[:8]))
-        return key_of(Inode.decode(key_number(at), row).storage_class) if row else 0
+        return Inode.decode(key_number(at), row).storage_class if row else 0
 
     async def _stage(self, request: Request) -> Done:
         message: StageRows | StageExtent = request.message
@@ -173,9 +173,8 @@ class Follower:
             raise Failure(Code.ERRNO, text, errno=errno.ENOSPC)
         await self._keeper.commit(message)
         if isinstance(message, StageExtent) and message.new is not None:
-            self._has_due_chunks |= (
-                message.new.is_due or self._key_after(message.round, message.at) > 0
-            )
+            key = key_of(self._class_after(message.round, message.at))
+            self._has_due_chunks |= message.new.is_due or key != key_of(message.new.key_class)
         return Done()
 
     async def _note_progress(self, message: NoteProgress) -> Done:

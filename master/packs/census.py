@@ -3,8 +3,8 @@
 Only frozen chunks are packed, so no writer is in the way. A chunk is due once it is as old as its
 class says, unless it is busy. A packed chunk is unpacked if it is busy, or if its class never
 packs. It is packed again if its class has changed, or first of all if it has a tail. A chunk
-without extents is left alone: it is only a base, and goes when its overlays are packed. In a class
-with a key no chunk counts as busy, since its replicas would be plaintext.
+without extents is left alone: it is only a base, and goes when its overlays are packed. Replicas
+with another key than their class's are packed at once, and then unpacked if they are to stay.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from dfs.messages.classes import NEVER
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key, key_number
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import packing, queries, snapshots, storage_classes
-from master.state.mirror.records import is_mirror
+from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.tables import CHUNKS, Tables
 
@@ -48,6 +49,7 @@ class Rules:
         self.frontier = snapshots.catalog(shared.tables).frontier
         self.now_s = shared.raft.clock.now_ns() // NS
         self._born_s = queries.born_ns(shared.tables) // NS
+        self._encrypts_replicas = level_at_least(shared.tables, ENCRYPTED_REPLICAS)
 
     def goal(self, chunk: Chunk, *, is_asked: bool) -> Goal | None:
         """Return what has to happen to a chunk. If it `is_asked` for, age and use do not count."""
@@ -55,16 +57,15 @@ class Rules:
         if one is None or chunk.handle >= self.frontier:
             return None
         is_busy = not is_asked and self.is_busy(chunk)
-        if one.after_s == NEVER or (is_busy and not one.key):
-            if chunk.packing is None:
-                return None
-            should_cut = chunk.has_tail and packing.may_pack(self._tables, chunk, one.number)
-            return Goal.PACK if should_cut else Goal.UNPACK
+        may_have_replicas = not one.key or self._encrypts_replicas
+        if may_have_replicas and (one.after_s == NEVER or is_busy):
+            needs_job = chunk.has_tail if chunk.packing else chunk.has_other_key
+            if needs_job and packing.may_pack(self._tables, chunk, one.number):
+                return Goal.PACK
+            return Goal.UNPACK if chunk.packing else None
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
-        if one.key and is_mirror(self._tables):  # the source may have encrypted it already
-            is_old = True
-        is_due = (is_old or is_asked) and packing.may_pack(self._tables, chunk, one.number)
-        return Goal.PACK if is_due else None
+        is_due = is_old or is_asked or chunk.has_other_key
+        return Goal.PACK if is_due and packing.may_pack(self._tables, chunk, one.number) else None
 
     def is_busy(self, chunk: Chunk) -> bool:
         return chunk.busy_s > 0 and self.now_s < chunk.busy_s + self._limits.quiet_s
@@ -100,9 +101,15 @@ class Census:
     done: tuple[int, int] = (0, 0)
     plain: Counter[int] = field(default_factory=Counter)
     waiting: Counter[int] = field(default_factory=Counter)
+    unencrypted: Counter[int] = field(default_factory=Counter)  # plain replicas, despite a key
     left: Counter[int] = field(default_factory=Counter)
     left_bytes: int = 0
     began_s: float = 0.0  # monotonic
+
+
+def _holder(chunk: Chunk) -> int:
+    """Replicas count for the class whose key they need, so that nobody destroys it too early."""
+    return chunk.key_class if chunk.key_class and chunk.has_other_key else chunk.storage_class
 
 
 class _Waiting:
@@ -123,7 +130,7 @@ class _Waiting:
 
     def add(self, chunk: Chunk, estimated_bytes: int) -> None:
         if self._shapes is None or self._is_told_by_file(chunk):
-            self._sums[chunk.storage_class] += estimated_bytes
+            self._sums[_holder(chunk)] += estimated_bytes
         elif (shape := self._shapes.known(chunk)) is None and len(self._to_measure) < _MEASURED_MAX:
             self._to_measure.append(chunk)
         else:
@@ -137,9 +144,9 @@ class _Waiting:
 
     def _add_shape(self, chunk: Chunk, shape: Shape | None) -> None:
         if shape is None:
-            self._unmeasured[chunk.storage_class] += 1
+            self._unmeasured[_holder(chunk)] += 1
         else:
-            self._sums[chunk.storage_class] += shape.data_bytes
+            self._sums[_holder(chunk)] += shape.data_bytes
             self._measured += 1
             self._measured_bytes += shape.data_bytes
 
@@ -162,6 +169,8 @@ async def take(shared: Shared, census: Census, shapes: ReplicaShapes | None = No
         size = plain_bytes(tables, chunk)
         if chunk.packing is None:
             waiting.add(chunk, size)
+            if chunk.has_other_key and not chunk.key_class:
+                census.unencrypted[chunk.storage_class] += size
         else:
             census.plain[chunk.packing.storage_class] += size
         if chunk.handle < census.below and rules.goal(chunk, is_asked=True):

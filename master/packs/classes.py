@@ -31,7 +31,7 @@ from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
 from dfs.namespace.storage_classes import takes_back
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import TWO_WAY_TIERS
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS, TWO_WAY_TIERS
 from master.chunks.servers import Chunkservers
 from master.packs import layouts
 from master.packs.jobs import Jobs
@@ -71,6 +71,11 @@ class ClassDefinitions:
                 one = replace(one, returns=_kept_returns(one, old))
             if one.returns is not None and not level_at_least(self._tables, TWO_WAY_TIERS):
                 raise Failure(Code.ERRNO, RETURNS_TOO_EARLY, errno=errno.EBUSY)
+            encrypts_replicas = level_at_least(self._tables, ENCRYPTED_REPLICAS)
+            if one.key and one.after_s == NEVER and not encrypts_replicas:
+                raise refused(
+                    "a class with a key has to pack until the upgrade is over: set --after"
+                )
             one = replace(one, then_since_s=self._then_since_s(one, old))
             is_copy = old is not None and is_copied_class(self._tables, old)  # `create` replaces it
             _check_name(one, old, known, creates=message.creates and not is_copy)
@@ -192,8 +197,6 @@ def _check_fields(one: StorageClass, known: Known) -> None:
         raise refused("packs in an outside bucket have to be encrypted: add --key")
     if one.bucket and (one.k or one.tier):
         raise refused("packs in an outside bucket have no code and no tier: leave those out")
-    if one.key and one.after_s == NEVER:
-        raise refused("only packs are encrypted, and this class never packs: give --after a time")
     if (one.then == NEVER) != (not one.idle_s):
         raise refused("--then and --idle belong together: give both, or neither")
     following, seen = (

@@ -103,16 +103,12 @@ def chunks_in_class(use: Use, rules: Rules) -> Iterator[Chunk]:
     if one is None:
         return
     if use.is_past:
-        if one.key and _stored_key(use.chunk) != key_of(one.number):
+        if one.key and key_of(use.chunk.stored_class) != key_of(one.number):
             yield use.chunk
         return
     yield use.chunk
     if one.after_s == NEVER:
         yield from (base for base in use.bases if base.packing is not None)
-
-
-def _stored_key(chunk: Chunk) -> int:
-    return 0 if chunk.packing is None else key_of(chunk.packing.storage_class)
 
 
 class _Following:
@@ -176,7 +172,7 @@ class _Following:
                 found.lost[chunk.storage_class] += 1
             if not base.references:
                 self._note_waste(chunk, kept_in=base)
-            has_other_key = _stored_key(base) != key_of(chunk.storage_class)
+            has_other_key = key_of(base.stored_class) != key_of(chunk.storage_class)
             if is_new and has_other_key and len(found.written) < INODES_MAX:
                 found.written[key_number(use.position)] = None
 

@@ -425,7 +425,7 @@ class Packer:
     def _staying_busy(self, storage_class: StorageClass, batch: Sequence[Chunk]) -> set[int]:
         """Return the busy chunks that are packed only to free dead blocks. A commit forgets use."""
         rules, busy = Rules(self._shared), set[int]()
-        for chunk in () if storage_class.key else batch:
+        for chunk in batch:
             waiting = self._due[storage_class.number][chunk.handle]
             lenders = chunk.bases if waiting.rewrite else ()
             bases = (queries.readable_chunk(self._tables, base.handle) for base in lenders)
@@ -494,7 +494,7 @@ class Packer:
         jobs, handle, packing = self._jobs, chunk.handle, chunk.packing
         assert packing is not None
         with jobs.noting(storage_class.number, Goal.UNPACK.name), jobs.begin(storage_class) as job:
-            [servers] = self._chunkservers.place(1, ())
+            [servers] = self._chunkservers.place(1, tuple(jobs.placing.lacking_key(storage_class)))
             wanted = self._limits.chunk_replicas
             if len(servers) < jobs.placing.copies():
                 text = f"too few chunkservers can take the {wanted} replicas of a packed chunk"
@@ -503,9 +503,11 @@ class Packer:
             version = (await jobs.propose(BeginUnpacking(handle, chunk.version, servers))).version
             is_erased = chunk.cut_bytes > 0 and not chunk.has_tail
             is_cut = is_erased and level_at_least(self._tables, SPEED)
+            order = UnpackChunk(handle, version, packing[:2], is_cut, storage_class.key_digest)
             for server in servers:
-                await jobs.order(server, UnpackChunk(handle, version, packing[:2], is_cut))
-            await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted))
+                await jobs.order(server, order)
+            key_class = storage_classes.key_class(self._tables, storage_class.number)
+            await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted, key_class))
         self._meter.unpacked_bytes += packing.plain_bytes
         self.done = self.done[0] + 1, self.done[1] + packing.plain_bytes
         jobs.succeeded(storage_class.number, Goal.UNPACK.name)

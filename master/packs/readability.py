@@ -14,7 +14,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from dfs.admin.formatting import human_bytes
 from dfs.messages.classes import ClassProblem, Storage, StorageClass
 
 SERVERS_NAMED = 8
@@ -68,12 +67,11 @@ def obstacles(
     found: Readability,
     storages: Storages,
     *,
-    has_packs: bool,
-    waiting_bytes: int = 0,
+    has_data: bool,
 ) -> Iterator[ClassProblem]:
     """Yield the keys and buckets that the class or its packs need, and that servers lack."""
     lacking = [server for server, storage in storages.items() if not has_key(storage, one)]
-    is_unreadable = found.without_key > 0 or (has_packs and len(lacking) == len(storages))
+    is_unreadable = found.without_key > 0 or (has_data and len(lacking) == len(storages))
     withheld = [server for server in lacking if storages[server].key_problem(one.key)]
     if without_file := [server for server in lacking if server not in withheld]:
         text = f"the key {one.key} is missing on chunkserver {_listed(without_file)}"
@@ -82,8 +80,6 @@ def obstacles(
         yield ClassProblem(one.name, "key", text, is_unreadable)
     if withheld:
         text = f"the key {one.key} cannot be unwrapped on chunkserver {_listed(withheld)}"
-        if waiting_bytes:
-            text += f", and {human_bytes(waiting_bytes)} wait unencrypted to be packed"
         yield ClassProblem(one.name, "key", text, is_unreadable, remedy="see `dfs kms status`")
     for bucket in filter(None, dict.fromkeys((*found.buckets, one.bucket))):
         failing = [server for server, storage in storages.items() if storage.bucket_problem(bucket)]

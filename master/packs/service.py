@@ -201,7 +201,7 @@ class PackService:
         storages = self.placing.storages()
         for one in classes:
             found = self._packs_of(one).readability
-            for problem in readability.obstacles(one, found, storages, has_packs=False):
+            for problem in readability.obstacles(one, found, storages, has_data=False):
                 yield one.number, problem.text
 
     def use_of(self, one: StorageClass) -> ClassUse:
@@ -372,33 +372,25 @@ class PackService:
             found.append(
                 ClassProblem(one.name, "data", f"a file {ERASED_TAIL}", is_unreadable=True)
             )
-        if has_packs or self._has_replicas(one) or self.jobs.problem(one.number):
-            found += readability.obstacles(
-                one,
-                tally.readability,
-                storages,
-                has_packs=has_packs,
-                waiting_bytes=self._waiting_bytes(one),
-            )
+        has_data = has_packs or self._counted().waiting[one.number] > 0
+        if has_data or self.jobs.problem(one.number):
+            found += readability.obstacles(one, tally.readability, storages, has_data=has_data)
         why = self.jobs.problem(one.number, least=LASTING_FAILURES)
         if why and not found:
             found.append(ClassProblem(one.name, "jobs", why))
             self.packer.recheck_failure(one.number)
         return found
 
-    def _has_replicas(self, one: StorageClass) -> bool:
-        return self._waiting_bytes(one) > 0
-
-    def _waiting_bytes(self, one: StorageClass) -> int:
-        return 0 if self._census.last is None else self._census.last.waiting[one.number]
+    def _counted(self) -> census.Census:
+        return self._census.last or census.Census(0)
 
     def _exposures(self, one: StorageClass) -> Iterator[ClassProblem]:
         """Yield why data of a class with a key will not get that key by itself."""
         if self.packer.followed.exposed[one.number]:
             text = "copies share data with files that lack its key; `dfs class apply /` names them"
             yield ClassProblem(one.name, "exposed", text)
-        if self._has_replicas(one) and not snapshots.schedules(self._tables):
-            text = "without a snapshot schedule, only `dfs class apply` encrypts its new data"
+        if self._counted().unencrypted[one.number] and not snapshots.schedules(self._tables):
+            text = "without a snapshot schedule, only `dfs class apply` encrypts its earlier data"
             yield ClassProblem(one.name, "exposed", text)
 
     def _bucket_problems(

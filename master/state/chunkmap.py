@@ -20,7 +20,7 @@ from dfs.namespace.storage_classes import key_of
 from dfs.namespace.tables import Readable
 from dfs.upgrade.levels import FLAT_MAPS
 from master import tables as names
-from master.state import founding, packs, records, snapshots
+from master.state import founding, packs, records, snapshots, storage_classes
 from master.state.level import level_at_least
 from master.state.records import Chunk
 
@@ -121,6 +121,8 @@ def _location(
         if server not in addresses:
             entry = server_entry(tables, server)
             addresses[server] = "" if entry is None else entry[0]
+    key_class = storage_classes.key_class(tables, chunk.stored_class)
+    encrypting = storage_classes.find(tables, key_class) if key_class and chunk.fresh else None
     return ChunkLocation(
         index,
         chunk.handle,
@@ -136,6 +138,8 @@ def _location(
         None if chunk.packing is None else chunk.packing[:2],
         common.founding,
         common.has_key or key_of(chunk.storage_class) > 0,
+        key_class=key_class,
+        key_digest=encrypting.key_digest if encrypting else b"",
     )
 
 

@@ -20,7 +20,7 @@ from dfs.namespace import attributes, extents
 from dfs.namespace.records import Extent, Inode, key, key2
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
-from dfs.upgrade.levels import AT_REST, FIRST_WRITES
+from dfs.upgrade.levels import AT_REST, ENCRYPTED_REPLICAS, FIRST_WRITES
 from master import tables as names
 from master.state import (
     chunkmap,
@@ -30,6 +30,7 @@ from master.state import (
     references,
     replicas,
     snapshots,
+    storage_classes,
 )
 from master.state.records import Base, Chunk, is_possible_map
 from master.state.transaction import Transaction
@@ -53,6 +54,7 @@ def allocate_chunks(transaction: Transaction, rows: Rows, operation: AllocateChu
         replicas.check_servers(servers)
     if not 0 <= operation.wanted <= PIECES_MAX:
         raise refusal(errno.EINVAL, f"{operation.wanted} replicas of a chunk")
+    key_class = storage_classes.key_class(transaction.tables, operation.key_class)
     there = extents.between(rows, inode.number, first, count)
     for index, extent in there:  # all errors are raised before anything is changed
         chunkmap.chunk_behind(transaction.tables, inode, index, extent)
@@ -64,7 +66,7 @@ def allocate_chunks(transaction: Transaction, rows: Rows, operation: AllocateChu
     handles = _handles(transaction, operation.first_handle, len(missing))
     for index, servers, handle in zip(missing, operation.replicas, handles, strict=False):
         redundancy = Redundancy(max(operation.wanted, len(servers)))
-        _new_chunk(transaction, handle, inode, index, redundancy, servers)
+        _new_chunk(transaction, handle, inode, index, redundancy, servers, key_class=key_class)
         extents.add(rows, inode, index, handle)
     effects.carry_out(transaction, rows)
     return chunkmap.describe(transaction.tables, inode, first, count)
@@ -79,6 +81,9 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
     if not 0 < operation.wanted <= PIECES_MAX or not 0 <= operation.blocks <= BLOCKS_PER_CHUNK:
         raise refusal(errno.EINVAL, f"a copy of chunk {operation.old_handle:x}")
     bases = _checked_map(transaction, operation.bases, operation.old_handle)
+    key_class = storage_classes.key_class(transaction.tables, operation.key_class)
+    if operation.contents_version and transaction.level >= ENCRYPTED_REPLICAS:
+        _replace_contents(transaction, rows, operation, key_class)
     for _, extent in extents.between(rows, inode.number, index, 1):
         if (extent.handle, extent.generation) != (operation.old_handle, operation.generation):
             continue
@@ -90,12 +95,31 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
         redundancy = Redundancy(max(operation.wanted, len(operation.servers)))
         fresh = not operation.blocks  # without data, no replica has been made yet
         about = handle, inode, index, redundancy, operation.servers
-        _new_chunk(transaction, *about, fresh, bases)
+        _new_chunk(transaction, *about, fresh, bases, key_class=key_class)
         blocks = operation.blocks + sum(base.blocks.bit_count() for base in bases)
         copy = Extent(handle, extent.generation, None, min(blocks, BLOCKS_PER_CHUNK))
         extents.replace(rows, inode, index, extent, copy)
     effects.carry_out(transaction, rows)
     return chunkmap.describe(transaction.tables, inode, index, 1)
+
+
+def _replace_contents(
+    transaction: Transaction, rows: Rows, operation: ReplaceChunk, key_class: int
+) -> None:
+    """A client that died while the file outgrew its row may have left a chunk there."""
+    inode = rows.inode(operation.inode)
+    if operation.index or operation.old_handle or operation.blocks != 1:
+        raise refusal(errno.EINVAL, f"a copy of the contents of inode {inode.number}")
+    if not inode.contents or inode.data_version != operation.contents_version:
+        return
+    [handle] = _handles(transaction, operation.handle, 1)
+    redundancy = Redundancy(max(operation.wanted, len(operation.servers)))
+    about = handle, inode, 0, redundancy, operation.servers
+    _new_chunk(transaction, *about, fresh=False, key_class=key_class)
+    left = dict(extents.between(rows, inode.number, 0, 1)).get(0)
+    extents.replace(rows, inode, 0, left, Extent(handle, blocks=1))
+    attributes.drop_contents(rows, inode)
+    inode.clones = (inode.clones + 1) % 2**32  # those that have read the row have to ask again
 
 
 def commits_write(transaction: Transaction, operation: ReplaceChunk) -> bool:
@@ -127,10 +151,11 @@ def add_copy(
     bases = _checked_map(transaction, new.bases, handle)
     if not _can_lend(transaction, bases):
         raise refusal(errno.ENOENT, f"a base of chunk {handle:x}")
+    key_class = storage_classes.key_class(transaction.tables, new.key_class)
     _handles(transaction, handle, 1)
     redundancy = Redundancy(max(new.wanted, len(new.servers)))
     about = handle, inode, index, redundancy, new.servers
-    _new_chunk(transaction, *about, not new.has_replicas, bases, shared=True)
+    _new_chunk(transaction, *about, not new.has_replicas, bases, shared=True, key_class=key_class)
     if new.is_due and (chunk := chunkmap.find_chunk(transaction.tables, handle)):
         chunk.made_s = LONG_AGO_S
         transaction.tables.put(names.CHUNKS, key(handle), chunk.encode())
@@ -189,12 +214,13 @@ def _new_chunk(
     fresh: bool = True,
     bases: tuple[Base, ...] = (),
     *,
+    key_class: int,
     shared: bool = False,
 ) -> None:
     """Create a chunk to which no extent refers yet."""
     transaction.counters.chunks += 1
     chunk = Chunk(handle, 1, 0, 0, inode.number, index, fresh, redundancy, servers, shared)
-    chunk.bases = bases
+    chunk.bases, chunk.key_class = bases, key_class
     if transaction.level >= AT_REST:
         chunk.storage_class, chunk.made_s = inode.storage_class, transaction.now_ns // 10**9
     for base in bases:

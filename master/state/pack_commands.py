@@ -151,6 +151,7 @@ class CommitUnpacked(Message, tag=577):
     version: int
     servers: tuple[int, ...]
     wanted: int
+    key_class: int = 0  # the class whose key encrypts the replicas; from level 22 on
 
 
 class NoteBusy(Message, tag=578):

@@ -155,7 +155,7 @@ def adopt_unpacked(transaction: Transaction, command: AdoptUnpacked) -> Done:
             chunk.redundancy = Redundancy(command.copies)
         references.release_packs(transaction, chunk)
         references.drop_map(transaction, chunk)
-        chunk.fresh = False
+        chunk.fresh, chunk.key_class = False, storage_classes.key_class(tables, chunk.storage_class)
         if length_bytes := cuts.get(chunk.handle):
             chunk.cut_bytes = min(length_bytes, chunk.cut_bytes or length_bytes)
             chunk.length_bytes = length_bytes

@@ -133,7 +133,7 @@ def take_recipe(
     chunk.packing = packs.use(transaction, storage_class, packed)
     references.drop_map(transaction, chunk)
     references.drop_replicas(transaction, chunk)
-    chunk.redundancy, chunk.fresh, chunk.busy_s = NO_COPIES, False, 0
+    chunk.redundancy, chunk.fresh, chunk.busy_s, chunk.key_class = NO_COPIES, False, 0, 0
     chunk.version = next_version(transaction.tables, max(chunk.version, packed.version))
     _put(transaction, chunk)
 
@@ -207,7 +207,7 @@ def commit_unpacked(transaction: Transaction, command: CommitUnpacked) -> Done:
     """See `CommitUnpacked`."""
     chunk = _packed(transaction, command)
     references.release_packs(transaction, chunk)
-    chunk.servers = command.servers
+    chunk.servers, chunk.key_class = command.servers, command.key_class
     chunk.redundancy = Redundancy(len(command.servers)).raised(command.wanted)
     transaction.count_replica_set(chunk.redundancy, chunk.servers, 1)
     for server in chunk.servers:

@@ -6,7 +6,8 @@ big-endian, `#` is an unsigned integer of 64 bits.
     table         key              value after the format byte
     chunks        # handle         the fields of `Chunk`, fixed layout, then its servers; from
                                    level 4 on also the fields from `storage_class` on, unless all
-                                   are empty; from level 9 on `cut_bytes` and `length_bytes`
+                                   are empty; from level 9 on `cut_bytes` and `length_bytes`;
+                                   from level 22 on `key_class`
     replica_sets  u8 redundancy, sorted u32 servers    # number of chunks with that replica set
     sessions      # session        the fields of `SessionRecord`, then the client's description
     answers       # session, # sequence   the answer, encoded as a message
@@ -48,6 +49,7 @@ from dfs.chunk.handles import is_of_pack, is_piece
 from dfs.chunk.redundancy import Redundancy, from_code
 from dfs.layout import BLOCKS_PER_CHUNK
 from dfs.namespace.records import FORMAT, check_format
+from dfs.namespace.storage_classes import key_of
 
 SERVER_END = 2**32
 
@@ -62,6 +64,7 @@ _AT_REST = struct.Struct(">I2qIB?")  # class, two times, borrowers, number of ba
 _BASE = struct.Struct(f">Q{BLOCKS_PER_CHUNK // 8}s")
 _PACKING = struct.Struct(">QHIIBB")  # followed by the hooks, and by the packs (#)
 _TAIL = struct.Struct(">II")
+_KEY_CLASS = struct.Struct(">I")
 HOOK_BYTES = 8
 _SESSION = struct.Struct(">B3Qq?")
 _ORPHAN = struct.Struct(">BB3Q")
@@ -142,6 +145,17 @@ class Chunk:
     packing: Packing | None = None  # a packed chunk has no servers
     cut_bytes: int = 0  # nothing reads beyond this (`master.state.chunk_tails`); 0: no limit
     length_bytes: int = 0  # as it is stored; known only once its extents are truncated
+    key_class: int = 0  # the class whose key encrypts its replicas; 0: they are plain
+
+    @property
+    def stored_class(self) -> int:
+        """A class with the key that encrypts the chunk as it is stored now, if any does."""
+        return self.key_class if self.packing is None else self.packing.storage_class
+
+    @property
+    def has_other_key(self) -> bool:
+        """Whether it is not stored as its class says, with that class's key or with none."""
+        return key_of(self.stored_class) != key_of(self.storage_class)
 
     @property
     def has_tail(self) -> bool:
@@ -188,15 +202,17 @@ class Chunk:
 
     def _encode_at_rest(self) -> bytes:
         numbers = self.storage_class, self.made_s, self.busy_s, self.borrowers
-        if not (any(numbers) or self.bases or self.packing or self.length_bytes):
+        if not (any(numbers) or self.bases or self.packing or self.length_bytes or self.key_class):
             return b""
         parts = [_AT_REST.pack(*numbers, len(self.bases), self.packing is not None)]
         for handle, blocks in self.bases:
             parts.append(_BASE.pack(handle, blocks.to_bytes(BLOCKS_PER_CHUNK // 8, "big")))
         if self.packing is not None:
             parts.append(self.packing.encode())
-        if self.length_bytes:
-            parts.append(_TAIL.pack(self.cut_bytes, self.length_bytes))
+        if self.length_bytes or self.key_class:
+            parts.append(_TAIL.pack(self.cut_bytes if self.length_bytes else 0, self.length_bytes))
+        if self.key_class:
+            parts.append(_KEY_CLASS.pack(self.key_class))
         return b"".join(parts)
 
     @staticmethod
@@ -225,6 +241,8 @@ class Chunk:
             at += _PACKING.size + HOOK_BYTES * len(self.packing.hooks) + 8 * len(self.packing.packs)
         if len(value) > at:
             self.cut_bytes, self.length_bytes = _TAIL.unpack_from(value, at)
+        if len(value) > at + _TAIL.size:
+            (self.key_class,) = _KEY_CLASS.unpack_from(value, at + _TAIL.size)
 
 
 @dataclass(slots=True)

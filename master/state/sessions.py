@@ -20,7 +20,7 @@ from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, key_number, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
-from dfs.upgrade.levels import AT_REST, SPEED, TENANTS
+from dfs.upgrade.levels import AT_REST, ENCRYPTED_REPLICAS, SPEED, TENANTS
 from master import tables as names
 from master.state import credentials, quota_use, reservations
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
@@ -36,6 +36,7 @@ Perform = Callable[[Numbered], Answer]
 OLD_LOCATION_ITEMS = 11  # of a `ChunkLocation` below level 4: its wire id and ten fields
 LOCATION_ITEMS_AT_REST = 13  # the same from level 4 to level 9
 LOCATION_ITEMS_SPEED = 15  # at level 10
+LOCATION_ITEMS_TENANTS = 16  # from level 11 to level 21
 
 
 def begin_session(transaction: Transaction, command: BeginSession) -> Done:
@@ -167,8 +168,9 @@ def _first_stored(transaction: Transaction, session: int, first: int, end: int) 
 
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     """Return the answer as all masters of this level store it."""
-    if type(answer) is ChunkMap and AT_REST <= transaction.level < TENANTS:
+    if type(answer) is ChunkMap and AT_REST <= transaction.level < ENCRYPTED_REPLICAS:
         count = LOCATION_ITEMS_AT_REST if transaction.level < SPEED else LOCATION_ITEMS_SPEED
+        count = count if transaction.level < TENANTS else LOCATION_ITEMS_TENANTS
         *head, locations = msgspec.msgpack.decode(encode(answer))
         return msgspec.msgpack.encode([*head, [_shortened(items, count) for items in locations]])
     if type(answer) not in (ChunkMap, Attributes) or transaction.level >= AT_REST:

@@ -21,6 +21,8 @@ from dfs.namespace.records import decode_blob, encode_blob, key
 from dfs.namespace.storage_classes import KEY_SHIFT, NUMBER_END, key_of
 from dfs.namespace.tables import Readable
 from dfs.rpc.codec import Message, decode_as, encode
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
+from master.state.level import level_at_least
 from master.state.pack_commands import PutClass
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -56,6 +58,20 @@ def by_number(tables: Readable) -> dict[int, StorageClass]:
     """Return all classes."""
     found = tables.scan(SETTINGS, CLASSES, CLASSES + b"\xff")
     return {one.number: one for one in (decode_row(StorageClass, value) for _, value in found)}
+
+
+def key_digests(tables: Readable) -> tuple[bytes, ...]:
+    """Return the digests of all keys, by `key_of`."""
+    known = {key_of(number): one.key_digest for number, one in by_number(tables).items()}
+    return tuple(known.get(number, b"") for number in range(max(known, default=0) + 1))
+
+
+def key_class(tables: Readable, number: int) -> int:
+    """Return the class if its key encrypts replicas, and else 0. Raises as `must_exist`."""
+    if not key_of(number) or not level_at_least(tables, ENCRYPTED_REPLICAS):
+        return 0
+    must_exist(tables, number)
+    return number
 
 
 def begin(tables: Tables, *, is_new: bool) -> None:

@@ -39,10 +39,10 @@ class Office:
     shards, and the homes are spread over them. Ann's is not in shard 0.
     """
 
-    def __init__(self, local, scratch, volumes=None, masters=1):
+    def __init__(self, local, scratch, volumes=None, masters=1, chunkservers=1):
         self.volumes, self.root = volumes or {}, local.root
         shards = ("--shards", SHARDS) if volumes else ()
-        local.ok("up", "--masters", masters, "--chunkservers", 1, *shards)
+        local.ok("up", "--masters", masters, "--chunkservers", chunkservers, *shards)
         # The mount, the gateways and the commands share a disk cache, and keep no data in memory.
         with (local.root / "client.toml").open("a") as config:
             config.write(f'cache_dir = "{scratch}/disk-cache"\n')

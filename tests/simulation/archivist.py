@@ -125,7 +125,7 @@ class Archivist:
 
     def _drawn(self, chance: random.Random) -> StorageClass:
         packing, (k, m) = self._packing, chance.choice(self._packing.codes)
-        after_s = chance.choice((0, 0, 0, 3, 0 if packing.key else NEVER))
+        after_s = chance.choice((0, 0, 0, 3, NEVER))
         [one] = chance.choices(self._classes, (4, 1))
         one = replace(one, after_s=after_s, erase_within_s=chance.choice((0, 5)))
         if packing.bucket and chance.random() < 0.6:

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import trio
 
-from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.server import ChunkServer
 from dfs.cli.operators.fsck_client import Checked, Checks
 from dfs.client import Client, open_client
@@ -26,13 +25,15 @@ from master.leadership import Leadership
 from master.server import MasterServer
 from master.state import queries
 from tests.master.state import invariants
+from tests.simulation.replica_files import KEYS_DIR as KEYS_DIR
+from tests.simulation.replica_files import pages_of
 from tests.simulation.server_lane import TwinEngine
 from tests.simulation.violations import Violation
 from tests.simulation.world import World
 
 KEY = b"the key of a simulated cluster"
 PORT = 7000
-KEYS_DIR, BUCKETS_DIR = "/keys", "/buckets"  # on each chunkserver
+BUCKETS_DIR = "/buckets"  # on each chunkserver
 CACHE_DIR = "/cache"  # on each client
 
 
@@ -484,6 +485,4 @@ class SimCluster:
         media = self.world.disk(f"{self._prefix}chunkserver-{server}")
         name = f"{handle:016x}"
         paths = [path for path in media.files("/") if path.endswith(name) and "/replicas/" in path]
-        return [
-            media.inode(path).content(DATA_OFFSET, DATA_OFFSET + length_bytes) for path in paths
-        ]
+        return [pages_of(media, media.inode(path), length_bytes) for path in paths]

@@ -16,6 +16,7 @@ from chunkserver.disk._header_index import SLOT_BYTES
 from chunkserver.disk._indexing import update_index
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.format import new_header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.store import Part, Store
@@ -74,7 +75,9 @@ async def with_indexed_replicas(world: World, replicas: int) -> Store:
 
 def new_replica(handle: int, version: int = 1) -> NewReplica:
     data = content(handle, 5000)
-    return NewReplica(handle, version, Part(0, memoryview(data), piece_checksums(data, 0)))
+    return NewReplica(
+        new_header(handle, version), Part(0, memoryview(data), piece_checksums(data, 0))
+    )
 
 
 def check_against_headers(store: Store) -> None:
@@ -341,7 +344,7 @@ def test_a_start_sets_aside_an_arriving_replica_that_it_cannot_read(tmp_path):
 
     async def main() -> None:
         store = await started(world)
-        IncomingReplicas(store.env, store.directories[0]).begin(7, 1, 0).close()
+        IncomingReplicas(store.env, store.directories[0]).begin(7, 1, 0, b"").close()
         world.crash(NODE, power_loss=False)
         world.disk(NODE).spoil(path, 0, layout.HEADER_BYTES)
         store = await started(world)

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 import trio
 
 from dfs._depth_first import DepthFirst
+from dfs._parallel import for_each
 from dfs.admin.storage_classes import name_of
 from dfs.cli import output
 from dfs.cli.operators import class_versions
@@ -37,6 +38,7 @@ SHARED = (
     " give both one class, erase the other, or copy this one with `cp --reflink=never`"
 )
 WRITTEN = "it was written meanwhile, and some of its data lacks the class's key: apply again"
+ON_MASTERS = "it stays unencrypted on the masters until the cluster is upgraded: apply again then"
 
 Found = tuple[bytes, Attributes]
 
@@ -193,6 +195,11 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
     versions = [] if is_root else await class_versions.directories(session, path)
     for shard in session.client.shards if is_root else parts:
         client = await session.client.client_in(shard)
+        if any(one.key for one in (await classes.listed(client)).classes):
+            for one in parts.get(shard, ()):
+                await _encrypt_small_files(client, _walk(session.tree, one, outcome), outcome)
+            old_versions = _old_versions(session, versions, shard, outcome)
+            await _encrypt_small_files(client, old_versions, outcome)
         # These signals take effect afterwards, when the snapshot is removed again.
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             await classes.freeze(client)
@@ -210,6 +217,31 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
     return None if is_root else {n for n, name in everywhere.items() if name.lower() in names}
 
 
+async def _encrypt_small_files(
+    client: Client, entries: AsyncIterator[Found], outcome: Outcome
+) -> None:
+    """Move the files from the masters that were small before their class had a key."""
+
+    async def encrypt(found: Found) -> None:
+        try:
+            with ignoring(errno.ENOENT), naming(found[0]):
+                if not await classes.encrypt_contents(client, found[1].inode):
+                    raise Failure(
+                        Code.ERRNO, f"{quoted(found[0])}: {ON_MASTERS}", errno=errno.EBUSY
+                    )
+        except Failure as failure:
+            outcome.fail(failure)
+
+    batch = []
+    async for path, file in entries:
+        if key_of(file.storage_class) and 0 < file.allocated_bytes <= CONTENTS_MAX_BYTES:
+            batch.append((path, file))
+        if len(batch) == SET_AT_ONCE:
+            await for_each(batch, encrypt)
+            batch.clear()
+    await for_each(batch, encrypt)
+
+
 class _Applying:
     """One `apply` in one shard, and what it has to say about data that it could not change."""
 
@@ -220,7 +252,6 @@ class _Applying:
         self._known = known
         self._outcome = outcome
         self._files = 0
-        self._small: int | None = 0  # files of a class with a key on the masters; None: not counted
         self._historic: tuple[int, ...] = ()
         self.numbers: set[int] = set()  # the classes of the files
 
@@ -228,7 +259,6 @@ class _Applying:
         with progress("applying", "chunk") as show:
             left = await classes.apply(self._client, None, show)
         self._outcome.succeed()
-        self._small = None
         self.numbers.update(one.number for one in self._known.classes)
         reasons = self._reasons(left)
         for top in tops if reasons else ():
@@ -245,9 +275,6 @@ class _Applying:
                 continue
             self.numbers.add(found.storage_class)
             batch[found.inode] = path
-            is_small = 0 < found.size_bytes <= CONTENTS_MAX_BYTES
-            if is_small and key_of(found.storage_class) and self._small is not None:
-                self._small += 1
             if len(batch) == INODES_MAX:
                 await self._to_batch(batch)
                 batch = {}
@@ -281,9 +308,6 @@ class _Applying:
         keys = {key_of(number) for number in self.numbers} - {0}
         if not keys:
             return
-        if self._small != 0:
-            files = "files" if self._small is None else output.counted(self._small, "file")
-            output.remark(f"note: not encrypted: {files} of up to 16 KiB, which the masters store")
         known = await classes.listed(self._client, counts=True)
         for one, use in zip(known.classes, known.uses, strict=True):
             if keys == {key_of(one.number)}:

@@ -112,7 +112,7 @@ def _definition(function: F) -> F:
         ("--idle", "idle_s", "TIME", _idle, "Such as 90d, or `auto`; `never` ends --then."),
         ("--erase-within", "erase_within_s", "TIME", _period, "Erase dead data by then."),
         ("--bucket", "bucket", "NAME", _text, "Put packs into this outside bucket; needs --key."),
-        ("--key", "key", "NAME", _text, "Encrypt packs with this key, which can never change."),
+        ("--key", "key", "NAME", _text, "Encrypt the data with this key, which can never change."),
     )
     allows = "Allow a code with M = 1, and --then from a class with a key to one without."
     function = click.option("--force", is_flag=True, help=allows)(function)
@@ -251,7 +251,7 @@ async def list_command(session: CommandSession, paths: tuple[str, ...], as_json:
 
     plain: the data that is packed. waiting: the data that is not, and has whole copies. stored:
     what the packs take of disks or buckets. dead: the part of that which `compact` would free. Data
-    in snapshots and in the trash counts too; files of up to 16 KiB do not.
+    in snapshots and in the trash counts too; the small files on the masters do not.
     """
     if paths:
         return await _list_paths(session, paths, as_json)

@@ -81,7 +81,9 @@ class Copies:
         """
         target = None
         try:
-            target = await self._shared.places.get(self._shared.servers.to_avoid())
+            target = await self._shared.places.get(
+                self._shared.servers.to_avoid(), self._locations.key_class
+            )
             await self._copy(location, target, write)
         except Failure as failure:
             if failure.detail == FREEING:
@@ -144,6 +146,7 @@ class Copies:
             wanted=target.wanted,
             blocks=blocks,
             bases=lent,
+            key_class=self._locations.key_class,
         )
         source = await self._present(location)
         await self._locations.change(
@@ -154,6 +157,28 @@ class Copies:
             write.location = now
         self._shared.meter.borrowed_bytes += sum(bases.values()).bit_count() * BLOCK_BYTES
         self._on_copied(source)
+
+    async def replace_contents(self, data: bytes, data_version: int) -> None:
+        """Put a chunk in the place of a small file's row. Raises Failure if a server fails."""
+        locations = self._locations
+
+        async def pieces() -> AsyncGenerator[tuple[int, Buffer]]:
+            yield 0, data
+
+        target = await self._shared.places.get(self._shared.servers.to_avoid(), locations.key_class)
+        operation = ReplaceChunk(
+            inode=locations.inode,
+            index=0,
+            old_handle=0,
+            generation=0,
+            handle=target.handle,
+            servers=tuple(replica.server for replica in target.replicas),
+            wanted=target.wanted,
+            blocks=await self.fill(target.handle, target, 0, pieces(), len(data)),
+            key_class=locations.key_class,
+            contents_version=data_version,
+        )
+        await locations.change(operation, self._session)
 
     async def _read(
         self, index: int, blocks: int, write: CarriedWrite | None
@@ -192,6 +217,7 @@ class Copies:
                     sync=is_synced,
                     session=self._session.number,
                     token=target.token,
+                    key_digest=target.key_digest(self._locations.key_class),
                 )
                 answer = await self._call(source, target, message, data)
                 assert isinstance(answer, ChunkChanged)
@@ -207,7 +233,7 @@ class Copies:
 
         With its `shape`, the old chunk is known to be durable.
         """
-        if self._shared.sessions.level < AT_REST:
+        if self._shared.sessions.level < AT_REST or self._locations.lacks_key(location):
             return {}
         cut_bytes = CHUNK_BYTES if location.cut_bytes is None else location.cut_bytes
         whole = with_data & bitmaps.covered(0, cut_bytes)

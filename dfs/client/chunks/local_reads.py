@@ -11,7 +11,8 @@ nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for 
 client has changed the file, and it is given up with each change that this client makes. Asking pays
 only after some reads or for a large one, so a chunk that is read and written in small pieces by
 turns is read through its server. A file is also asked for again after half an hour, so that its
-server learns that the chunk is in use. Packed chunks have no such file.
+server learns that the chunk is in use. Packed chunks have no such file, and that of an encrypted
+replica is of no use without the key.
 """
 
 from __future__ import annotations
@@ -121,6 +122,8 @@ class LocalReplicas:
 
     def may_have(self, location: ChunkLocation) -> bool:
         """Whether a replica of the chunk may be on this machine, for all that is known."""
+        if location.key_class:
+            return False
         return self.usable and any(one.address not in self._elsewhere for one in location.replicas)
 
     def is_slow(self, replica: Replica) -> bool:

@@ -12,6 +12,9 @@ missing. No other replica is ever made by a write: it would hide lost data behin
 A fresh chunk reads as zeros, but its replicas may have what a dead or failed writer has left. The
 first commit would show that. So only the writer that has made the chunk changes it, and only until
 it fails (`may_have_leftovers`). Any other replaces it first, like a shared one.
+
+So does the writer of a chunk that lacks the key of its file's class, since the file got that class
+later. Its copy borrows nothing (`lacks_key`).
 """
 
 from __future__ import annotations
@@ -33,7 +36,9 @@ from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, ChunkMap, GetChunks, MoveAway
 from dfs.messages.operations import AllocateChunks, DropReplicas, ReplaceChunk
 from dfs.namespace.records import Extent, key2, key_number
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime.lock import Lock
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 
 FETCH_CHUNKS = 16  # locations asked for at a time: 1 GiB of file
 
@@ -54,10 +59,13 @@ Taken = tuple[tuple[int, int, bytes], ...]
 class ChunkLocations:
     """The locations of one file's chunks."""
 
-    def __init__(self, shared: Shared, inode: int, committed_bytes: int) -> None:
+    def __init__(
+        self, shared: Shared, inode: int, committed_bytes: int, storage_class: int = 0
+    ) -> None:
         self._shared = shared
         self.inode = inode
         self.committed_bytes = committed_bytes  # chunks wholly beyond hold no data
+        self.key_class = key_class_of(shared, storage_class)  # its key encrypts new chunks
         self._known: dict[int, ChunkLocation | None] = {}  # None: a hole
         # By index, to be reported:
         self._written: dict[int, int] = {}  # handles of fresh chunks
@@ -101,6 +109,15 @@ class ChunkLocations:
     def may_have_leftovers(self, location: ChunkLocation) -> bool:
         """Whether the replicas of a fresh chunk may have bytes that must never be read."""
         return self.is_fresh(location) and self._made.get(location.index) != location.handle
+
+    def use_key_of(self, storage_class: int) -> None:
+        """The file has that class. None of its changes may be in progress or uncommitted."""
+        self.key_class = key_class_of(self._shared, storage_class)
+        self.invalidate()
+
+    def lacks_key(self, location: ChunkLocation) -> bool:
+        """Whether the chunk is not encrypted as new data of the file has to be."""
+        return key_of(self.key_class) not in (0, key_of(location.key_class))
 
     def disown(self, index: int) -> None:
         """No change of the chunk is in progress. If it is still fresh, it may have leftovers."""
@@ -295,7 +312,7 @@ class ChunkLocations:
             await self._fetch(index, 1)
             if location := self._known[index]:
                 return location
-        operation = AllocateChunks(self.inode, index, 1, avoid)
+        operation = AllocateChunks(self.inode, index, 1, avoid, key_class=self.key_class)
         self._take(await self._shared.sessions.perform(operation), index, 1)
         location = self._known[index]
         if location is None:
@@ -311,17 +328,26 @@ class ChunkLocations:
         """Use a preallocated chunk, without asking. None where the masters have to do it:
         also when not all other chunks of the file are known."""
         others = self._count()
-        reserved = self._shared.places.take(avoid)
+        reserved = self._shared.places.take(avoid, self.key_class)
         if reserved is None:
             return None
         servers = tuple(replica.server for replica in reserved.replicas)
         operation = AllocateChunks(
-            self.inode, index, 1, (), (servers,), reserved.wanted, reserved.handle
+            self.inode, index, 1, (), (servers,), reserved.wanted, reserved.handle, self.key_class
         )
         if not await self._shared.local.allocate(operation, others):
             return None
         location = ChunkLocation(
-            index, reserved.handle, 1, 0, reserved.replicas, fresh=True, token=reserved.token
+            index,
+            reserved.handle,
+            1,
+            0,
+            reserved.replicas,
+            fresh=True,
+            has_key=self.key_class > 0,
+            token=reserved.token,
+            key_class=self.key_class,
+            key_digest=reserved.key_digest(self.key_class),
         )
         self._known[index] = location
         self._made[index] = location.handle
@@ -348,6 +374,7 @@ class ChunkLocations:
                 cut_bytes=None if is_truncated else chunk.cut_bytes,
                 fresh=chunk.fresh and chunk.handle not in self._filled,
                 blocks=self._reported_blocks.get(chunk.handle, chunk.blocks),
+                shared=chunk.shared or self.lacks_key(chunk),
             )
 
     def _corrected(self, overlay: ChunkLocation, *, is_truncated: bool) -> ChunkLocation:
@@ -483,6 +510,12 @@ class ChunkLocations:
         location = self._known.get(index)
         if location is not None and location.handle == handle:
             self._known[index] = replace(location, **changes)
+
+
+def key_class_of(shared: Shared, storage_class: int) -> int:
+    """Return the class if its key encrypts replicas, and else 0."""
+    has_key = key_of(storage_class) and shared.sessions.level >= ENCRYPTED_REPLICAS
+    return storage_class if has_key else 0
 
 
 def _identity(location: ChunkLocation) -> tuple[object, ...]:

@@ -45,14 +45,15 @@ class ChunkPreallocator:
         self._sessions.current.places.clear()
         self._invalidations += 1
 
-    def take(self, avoid: Collection[int]) -> PreallocatedChunk | None:
+    def take(self, avoid: Collection[int], key_class: int = 0) -> PreallocatedChunk | None:
         """Return a chunk without those servers; None where the leader has to make the chunk."""
         now, found = self._env.clock.monotonic(), None
         places = self._sessions.current.places
         while places and found is None:
             chunk = places.popleft()
             bad = any(replica.server in avoid for replica in chunk.replicas)
-            found = None if bad or chunk.until < now else chunk
+            lacks_key = key_class and not chunk.key_digest(key_class)
+            found = None if bad or lacks_key or chunk.until < now else chunk
         self._refill(avoid)
         return found
 
@@ -69,12 +70,12 @@ class ChunkPreallocator:
             if left_s <= 0 or not await self._env.clock.wait(self._taking, left_s):
                 return
 
-    async def get(self, avoid: Collection[int]) -> PreallocatedChunk:
+    async def get(self, avoid: Collection[int], key_class: int = 0) -> PreallocatedChunk:
         """As `take`, but ask the leader if no chunk is left. Raises its Failure, as ENOSPC.
 
         The leader knows whether there are enough other servers. If not, the chunk has one of those.
         """
-        chunk = self.take(avoid)
+        chunk = self.take(avoid, key_class)
         if chunk is None:
             (chunk,) = await self._ask(self._sessions.current, 1, tuple(avoid))
         return chunk
@@ -103,7 +104,12 @@ class ChunkPreallocator:
         tokens = taken.tokens or (b"",) * len(taken.chains)
         return [
             PreallocatedChunk(
-                taken.first_handle + number, chain, taken.wanted, until, tokens[number]
+                taken.first_handle + number,
+                chain,
+                taken.wanted,
+                until,
+                tokens[number],
+                taken.key_digests,
             )
             for number, chain in enumerate(taken.chains)
         ]

@@ -194,6 +194,7 @@ class ChunkReader:
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
         # A write that needs these bytes waits for a rate limit, and a mirror waits for a key.
         detail = last.detail if last.detail in (THROTTLED, KEY_WITHHELD) else ""
+        detail = KEY_WITHHELD if last.errno == errno.EKEYEXPIRED else detail
         return Failure(last.code, text, errno=errno.EIO, detail=detail)
 
 

@@ -196,5 +196,10 @@ class WriteBatches:
 def _described(write: _Write) -> FirstData:
     location, packet = write.location, write.packet
     return FirstData(
-        location.handle, location.version, packet.length_bytes, packet.checksums(), location.token
+        location.handle,
+        location.version,
+        packet.length_bytes,
+        packet.checksums(),
+        location.token,
+        location.key_digest,
     )

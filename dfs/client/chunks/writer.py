@@ -38,6 +38,7 @@ import trio
 
 from dfs.chunk import bitmaps, tokens
 from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.segments import KEY_ERRNOS
 from dfs.client.chunks import _whole_blocks
 from dfs.client.chunks._carried_write import Carrying
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
@@ -389,6 +390,7 @@ class ChunkWriter:
             "create": self._locations.is_fresh(location),
             "session": self._session.number,
             "token": location.token,
+            "key_digest": location.key_digest,
         }
 
     async def _call(
@@ -483,7 +485,7 @@ class ChunkWriter:
         """
         is_patient = self._shared.hard or failure.detail == THROTTLED
         waits = is_patient and (request.syncs or request.changes)
-        is_down = failure.retryable or failure.code in _SERVER_DOWN
+        is_down = failure.retryable or failure.code in _SERVER_DOWN or failure.errno in KEY_ERRNOS
         if not (waits and is_down) or self._stopped is not None:
             return False
         request.backoff.extend()

@@ -29,6 +29,7 @@ from dfs.messages.rows import Wanted
 from dfs.namespace import queries
 from dfs.namespace.permissions import bits_lost_by_change
 from dfs.namespace.snapshot_inodes import is_history
+from dfs.namespace.storage_classes import key_of
 from dfs.rpc.calls import copy_of
 from dfs.runtime.lock import Lock
 
@@ -52,7 +53,9 @@ class KnownFile:
         self._appending = Lock()  # held from an append's look at the file's end to its write
         self._writing_small = Lock()  # held while it is decided whether the file stays a row
         self._blocks_touched = 0  # of a file with holes, at most, since all was committed
-        self._locations = ChunkLocations(shared, self.inode, attributes.size_bytes)
+        self._locations = ChunkLocations(
+            shared, self.inode, attributes.size_bytes, self.storage_class
+        )
         # After a commit the file is in chunks, whatever the masters were asked before it.
         self._writes = WriteBack(
             shared,
@@ -65,6 +68,7 @@ class KnownFile:
         )
         self._reader = FileReader(shared, self.inode, self._locations, self._writes.overlay)
         self._small = SmallFile(shared, self.inode, self._writes.make_part, is_new=created)
+        self._small.is_secret = key_of(self.storage_class) > 0
         # The number of write errors when the chunks were last known to hold nothing beyond the
         # file's end but what was written here; -1 for never.
         self._tail_clean_at = self.errors.count if created else -1
@@ -175,8 +179,10 @@ class KnownFile:
         if self._clones != row.clones:
             self._clones = row.clones
             self._locations.invalidate()  # the chunks are shared now
+            self._small.invalidate()  # or they have replaced its row
         if self.storage_class != row.storage_class:
             self.storage_class = row.storage_class
+            self._small.is_secret = key_of(row.storage_class) > 0
             if self._shared.disk_cache:
                 self._locations.invalidate()  # they say whether the class has a key
         history = self.history

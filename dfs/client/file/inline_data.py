@@ -2,7 +2,8 @@
 
 Each write replaces the whole row by one operation. A client that owns the file carries it out by
 itself, so the write waits neither for a chunkserver nor for a commit. A file that grows beyond the
-limit moves to chunks, and stays there.
+limit moves to chunks, and stays there. So does a file whose storage class has a key, with its first
+write: masters have no keys.
 
 fallocate(2) replaces the row as well. Space within the file is allocated as zeros in the row, so
 later writes there make it no longer. The row cannot record space behind the end. This client
@@ -54,6 +55,7 @@ class SmallFile:
         self._turn = 0  # raised so that answers to earlier requests are ignored
         self._errors = 0  # that there had been when the file moved to chunks
         self._allocated_bytes = 0  # up to there fallocate(2) has promised space
+        self.is_secret = False  # whether its class has a key
 
     async def load(self) -> bytes | None:
         """Return the bytes, without the zeros at the end; None for a file with chunks."""
@@ -100,7 +102,7 @@ class SmallFile:
 
         Masters without space for more small files still keep the bytes that they have.
         """
-        if stop > CONTENTS_MAX_BYTES:
+        if stop > CONTENTS_MAX_BYTES or self.is_secret:
             return False
         has_space = stop <= max(self._allocated_bytes, len(self._data or b""))
         return has_space or self._shared.leases.small_files

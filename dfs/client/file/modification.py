@@ -19,6 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
+from dfs.client.chunks.locations import key_class_of
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.runs import RUN_S, Run, RunLimits
@@ -197,6 +198,8 @@ class ChangingFile(KnownFile):
         end = self._writes.end
         if row is None or not end or row.flags or self._writing_small.locked():
             return 0, 0
+        if self._has_new_key:
+            return 0, 0
         size = max(row.size_bytes, end)
         start_max = FILE_MAX_BYTES if self._tail_is_clean else size
         return start_max, size if self._shared.sizes.is_needed(self.inode) else FILE_MAX_BYTES
@@ -226,9 +229,20 @@ class ChangingFile(KnownFile):
         await self.own()
         try:
             self._must_take_writes(await self._look(), caller)
+            await self._follow_key()
         except BaseException:
             self._shared.leases.end_write(self.inode)
             raise
+
+    @property
+    def _has_new_key(self) -> bool:
+        return self._locations.key_class != key_class_of(self._shared, self.storage_class)
+
+    async def _follow_key(self) -> None:
+        """If the file's class has got another key, commit the earlier writes, and go on with it."""
+        if self._has_new_key:
+            async with self._writes.paused():
+                self._locations.use_key_of(self.storage_class)
 
     async def own(self) -> None:
         """Get ownership of the file, and keep it until `Leases.end_write`."""
@@ -519,6 +533,7 @@ class ChangingFile(KnownFile):
         try:
             row = await self._look()
             self._must_take_writes(row, request.caller)
+            await self._follow_key()
             if request.clearing is not Clearing.ROOM:
                 flags.check(row, flags.FIXED, f"fallocate of inode {self.inode}")
             if not await self._clear_small(request):

@@ -192,6 +192,14 @@ class OpenFile:
             await self._state.announce_size(offset + done)
         return done
 
+    async def encrypt_contents(self) -> None:
+        """Move a small file from the masters to a chunk, if its class has a key.
+
+        Its bytes, times and `data_version` stay, so the handle need not be one for writing.
+        """
+        self.must_be_usable()
+        await self._state.lasting(FileState.encrypt_contents)
+
     async def leave(self) -> None:
         """One descriptor less: written data goes out now, and other clients will see it.
 

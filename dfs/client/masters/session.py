@@ -34,6 +34,7 @@ from dfs.client.meter import ClientMeter
 from dfs.client.replay.journal import Change, Journal, Leftover
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Answer, Replica
+from dfs.namespace.storage_classes import key_of
 
 UNDONE = "undone"  # as `detail` of NO_SESSION: the call has had no effect, and can be repeated
 Mark = tuple[int, int]  # a moment of a session: how many changes and writes it has had
@@ -114,6 +115,12 @@ class PreallocatedChunk:
     wanted: int
     until: float  # monotonic
     token: bytes = b""
+    key_digests: tuple[bytes, ...] = ()  # as in `ChunksTaken`
+
+    def key_digest(self, key_class: int) -> bytes:
+        """Return that of the class's key; b"" if it has none, or is newer than this chunk."""
+        number = key_of(key_class)
+        return self.key_digests[number] if number < len(self.key_digests) else b""
 
 
 @dataclass(slots=True)

@@ -7,7 +7,7 @@
 - A class that never packs leaves the packed chunks that only snapshots or the trash have. They
   share their segments, and each would become a whole copy.
 
-None of this holds for a class with a key, whose replicas are plaintext, or for what an operator
+None of this holds for a chunk that has to get or lose a key, or for what an operator
 asks for. A chunk that the walk has missed is taken to last.
 """
 
@@ -76,7 +76,11 @@ class Prospects:
     def postpones(self, chunk: Chunk) -> bool:
         """Whether the chunk keeps its present form, even if it is due."""
         one = self._rules.classes.get(chunk.storage_class)
-        if one is None or one.key or chunk.has_tail:
+        if (
+            one is None
+            or chunk.has_tail
+            or (chunk.has_other_key and (one.key or not chunk.packing))
+        ):
             return False
         if one.after_s == NEVER:
             return chunk.handle in self._seen and chunk.handle not in self._current

@@ -26,6 +26,7 @@ class MemoryFile:
         self.changes = 0
         self.kill_at = 0
         self.tear = 0.5  # how much of the k-th pwrite still arrives
+        self.tears_at = 1  # bytes; no kernel or disk tears a write within a sector
         self.capacity_bytes = 1 << 40
         self.syncs = 0
 
@@ -55,6 +56,7 @@ class MemoryFile:
 
     def _torn(self, length_bytes: int) -> int:
         cut = int(length_bytes * self.tear)
+        cut -= cut % self.tears_at
         return cut if length_bytes <= PAGE_BYTES else cut // PAGE_BYTES * PAGE_BYTES
 
     def _put(self, data: bytes, offset: int) -> None:

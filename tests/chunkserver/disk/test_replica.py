@@ -15,10 +15,12 @@ from chunkserver.disk.format import (
     SLOT_BYTES,
     TABLE_BYTES,
     TABLE_OFFSET,
+    new_header,
     valid_headers,
 )
 from chunkserver.disk.headers import ALL_BLOCKS, TOUCHED_BLOCKS
 from chunkserver.disk.replica import Replica
+from chunkserver.disk.sectors import SECTOR_BYTES
 from dfs.chunk.checksums import checksum, piece_checksums, unpack_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES, block_pieces
@@ -29,6 +31,9 @@ from tests.simulation.mutants.directed_runs import check_fails
 
 HANDLE = 0x5EED
 LIMIT = 6 * BLOCK_BYTES
+DIGEST = b"d" * 16
+KEYS = {DIGEST: bytes(range(32))}
+plain_and_encrypted = pytest.mark.parametrize("key_digest", [b"", DIGEST], ids=["plain", "xts"])
 
 offsets = st.one_of(
     st.integers(0, LIMIT),
@@ -49,9 +54,11 @@ def content(seed: int, length_bytes: int) -> bytes:
     return bytes([(seed * 31 + 7) % 251 + 1]) * length_bytes
 
 
-def make() -> tuple[MemoryFile, Replica]:
+def make(key_digest: bytes = b"") -> tuple[MemoryFile, Replica]:
     file = MemoryFile()
-    return file, Replica.create(file, HANDLE, 1, 0, "a replica")
+    file.tears_at = SECTOR_BYTES if key_digest else 1
+    header = new_header(HANDLE, 1, key_digest=key_digest)
+    return file, Replica.create(file, header, "a replica", keys=KEYS.__getitem__)
 
 
 def write(replica: Replica, offset: int, data: bytes) -> None:
@@ -68,7 +75,7 @@ def read(replica: Replica, offset: int, length_bytes: int) -> bytes:
 
 
 def reopened(file: MemoryFile) -> Replica:
-    return Replica.open(MemoryFile(file.content), HANDLE, "a replica")
+    return Replica.open(MemoryFile(file.content), HANDLE, "a replica", keys=KEYS.__getitem__)
 
 
 def apply_to_model(model: bytearray, offset: int, data: bytes) -> None:
@@ -79,8 +86,8 @@ def apply_to_model(model: bytearray, offset: int, data: bytes) -> None:
 class Modelled:
     """A replica and what it must contain."""
 
-    def __init__(self) -> None:
-        self.file, self.replica = make()
+    def __init__(self, key_digest: bytes) -> None:
+        self.file, self.replica = make(key_digest)
         self.replica.write_header()
         self.model = bytearray()
         self.seed = 0
@@ -125,10 +132,11 @@ class Modelled:
         assert read(self.replica, 0, CHUNK_BYTES) == self.model
 
 
+@plain_and_encrypted
 @settings(max_examples=150, deadline=None)
 @given(st.lists(steps, max_size=14))
-def test_replica_is_a_bytearray(sequence: list[tuple[str, int, int]]) -> None:
-    modelled = Modelled()
+def test_replica_is_a_bytearray(key_digest, sequence: list[tuple[str, int, int]]) -> None:
+    modelled = Modelled(key_digest)
     for name, first, second in sequence:
         getattr(modelled, name)(first, second)
     modelled.check()
@@ -305,9 +313,11 @@ CHANGES: dict[str, Change] = {
 }
 
 
-def _killed_at(change: Change, kill_at: int, *, synced: bool, tear: float) -> MemoryFile | None:
+def _killed_at(
+    change: Change, kill_at: int, key_digest: bytes, *, synced: bool, tear: float
+) -> MemoryFile | None:
     """The file as a kill in the k-th operation leaves it; None when the change needs fewer."""
-    file, replica = make()
+    file, replica = make(key_digest)
     write(replica, 0, OLD)
     if synced:
         replica.sync()
@@ -326,15 +336,18 @@ def _content_after(change: Change) -> bytes:
     return read(replica, 0, CHUNK_BYTES)
 
 
+@plain_and_encrypted
 @pytest.mark.parametrize("tear", [0.0, 0.3, 1.0])
 @pytest.mark.parametrize("synced", [False, True])
 @pytest.mark.parametrize("name", sorted(CHANGES))
 def test_kill_at_any_point_leaves_old_or_new_and_matching_checksums(
-    name: str, synced: bool, tear: float
+    name: str, synced: bool, tear: float, key_digest: bytes
 ) -> None:
     new = _content_after(CHANGES[name])
     kill_at = 1
-    while (file := _killed_at(CHANGES[name], kill_at, synced=synced, tear=tear)) is not None:
+    while (
+        file := _killed_at(CHANGES[name], kill_at, key_digest, synced=synced, tear=tear)
+    ) is not None:
         after = _state_after(file)
         _old_or_new(read(after, 0, CHUNK_BYTES), OLD, new)
         if "cut" in name and after.generation == 0:
@@ -343,12 +356,13 @@ def test_kill_at_any_point_leaves_old_or_new_and_matching_checksums(
     assert kill_at > 1 or (name == "sync" and synced)
 
 
+@plain_and_encrypted
 @settings(max_examples=100, deadline=None)
 @given(st.lists(steps, min_size=1, max_size=8), st.integers(1, 40), st.floats(0, 1))
 def test_kill_in_a_random_history_never_gives_a_false_corrupt(
-    sequence: list[tuple[str, int, int]], kill_at: int, tear: float
+    key_digest, sequence: list[tuple[str, int, int]], kill_at: int, tear: float
 ) -> None:
-    modelled = Modelled()
+    modelled = Modelled(key_digest)
     modelled.file.changes, modelled.file.kill_at, modelled.file.tear = 0, kill_at, tear
     try:
         for name, first, second in sequence:
@@ -635,3 +649,24 @@ def test_a_damaged_newest_header_does_not_cut_off_what_was_appended() -> None:
 def test_a_mutant_is_found(expected_logs: ExpectedLogs) -> None:
     test = test_a_block_that_a_power_loss_tore_while_its_replica_joined_is_doubted
     check_fails("leave_torn_blocks", test, expected_logs)
+
+
+def test_an_encrypted_file_shows_neither_data_nor_checksums() -> None:
+    (file, replica), secret = make(DIGEST), b"1234"
+    write(replica, 0, secret)
+    assert secret not in file.content
+    assert piece_checksums(secret, 0) not in file.content
+    assert secret not in replica.salvage(0)
+    assert read(reopened(file), 0, 10) == secret
+
+
+def test_what_a_power_loss_left_behind_an_encrypted_end_does_not_return() -> None:
+    file, replica = make(DIGEST)
+    write(replica, 0, b"synced")
+    replica.sync()
+    size = file.size()
+    write(replica, 6, b"N" * 2000)
+    del file.content[size:]  # the sectors have reached the disk, but the size has not
+    after = Replica.open(file, HANDLE, "a replica", boot=2, keys=KEYS.__getitem__)
+    write(after, BLOCK_BYTES, b"end")
+    assert read(after, 0, CHUNK_BYTES) == b"synced".ljust(BLOCK_BYTES, b"\0") + b"end"

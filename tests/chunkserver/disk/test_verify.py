@@ -16,6 +16,7 @@ from chunkserver.disk.format import (
     SLOTS,
     TABLE_OFFSET,
     block_bits,
+    new_header,
     valid_headers,
 )
 from chunkserver.disk.replica import Replica
@@ -56,7 +57,7 @@ def content(block: int) -> bytes:
 @pytest.fixture
 def replica() -> Replica:
     """Five blocks, the last one short; synced."""
-    made = Replica.create(BadSectors(), HANDLE, 1, 0, "a replica")
+    made = Replica.create(BadSectors(), new_header(HANDLE, 1), "a replica")
     data = b"".join(map(content, range(BLOCKS)))
     made.write(0, memoryview(data), piece_checksums(data, 0))
     made.sync()
@@ -101,8 +102,8 @@ def test_a_flipped_bit_of_the_data_is_found(
     assert surveyed(replica).suspects == 1 << block
     assert replica.verify_blocks(ALL, writable=True) == 1 << block
     assert replica.blocks.damaged == 1 << block
-    assert len(replica.blocks.salvage(block)) == len(content(block))
-    assert replica.blocks.salvage(block) != content(block)
+    assert len(replica.salvage(block)) == len(content(block))
+    assert replica.salvage(block) != content(block)
 
 
 def test_a_flipped_checksum_is_put_right_by_the_replica_that_has_it_in_memory(
@@ -163,7 +164,7 @@ def test_a_slot_with_another_chunks_header_is_rotten(
     replica: Replica, expected_logs: ExpectedLogs
 ) -> None:
     expected_logs("header slots .* had rotted")
-    stranger = Replica.create(BadSectors(), HANDLE + 1, 1, 0, "another")
+    stranger = Replica.create(BadSectors(), new_header(HANDLE + 1, 1), "another")
     stranger.write_header()
     slot = stranger._headers.slot * SLOT_BYTES
     file_of(replica).content[slot : slot + SLOT_BYTES] = file_of(stranger).content[slot:][
@@ -185,7 +186,7 @@ def test_a_file_cut_short_lacks_its_last_blocks_and_keeps_the_others(
     answer = replica.blocks.read(0, BLOCK_BYTES)
     assert answer is not None
     assert bytes(answer[0]) == content(0)
-    assert replica.blocks.salvage(1) == content(1)[:7].ljust(BLOCK_BYTES, b"\0")
+    assert replica.salvage(1) == content(1)[:7].ljust(BLOCK_BYTES, b"\0")
 
 
 def test_one_bad_sector_damages_one_block(replica: Replica, expected_logs: ExpectedLogs) -> None:
@@ -200,7 +201,7 @@ def test_one_bad_sector_damages_one_block(replica: Replica, expected_logs: Expec
     assert answer is not None
     assert replica.verify_blocks(ALL, writable=True) == 1 << 3
     assert replica.blocks.read_errors == 1  # one sector, however often it is met
-    kept = replica.blocks.salvage(3)
+    kept = replica.salvage(3)
     assert kept[:512] == content(3)[:512]
     assert kept[512:1024] == bytes(512)
     assert kept[1024:] == content(3)[1024:]

@@ -37,6 +37,7 @@ from master.packs.jobs import Job, Jobs
 from master.state import queries
 from master.tables import Tables
 from tests.simulation.further_shards import is_further_node
+from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
@@ -273,7 +274,8 @@ class ChunkMonitor:
         if inode is not None and self._version_on_disk(inode) > change.version:
             return  # it has been settled with others since
         self._stage.reach["saw.durable_replica" if synced else "saw.applied_replica"] += 1
-        if inode is None or _bytes(inode, change, durable=synced) != change.data:
+        media, where = self._stage.world.disk(name), (change.offset, len(change.data))
+        if inode is None or data_at(media, inode, *where, durable=synced) != change.data:
             state = "durable" if synced else "applied"
             end = change.offset + len(change.data)
             text = f"chunk {handle:x} [{change.offset}, {end}) is acknowledged, not {state} on"
@@ -399,16 +401,3 @@ def _runs(request: Request) -> list[tuple[int, bytes]]:
         found.append((offset, payload[at : at + length]))
         at += length
     return found
-
-
-def _bytes(inode: Inode, change: _Change, *, durable: bool) -> bytes:
-    """What is at the place of a change: on the platter, or in the page cache."""
-    assert change.data is not None
-    start = layout.DATA_OFFSET + change.offset
-    if not durable:
-        content = bytearray(len(change.data))
-        inode.read_into(memoryview(content), start)
-        return bytes(content)
-    first, last = start // PAGE_BYTES, (start + len(change.data) - 1) // PAGE_BYTES
-    pages = (inode._stable_pages.get(page, _ZERO_PAGE) for page in range(first, last + 1))
-    return b"".join(pages)[start - first * PAGE_BYTES :][: len(change.data)]

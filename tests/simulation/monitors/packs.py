@@ -33,7 +33,8 @@ from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 from master.tables import Tables
-from tests.simulation.monitors.snapshots import WATCHED_BYTES, SnapshotMonitor, durable_data
+from tests.simulation.monitors.snapshots import WATCHED_BYTES, SnapshotMonitor
+from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
@@ -125,7 +126,7 @@ class PackMonitor(SnapshotMonitor):
             return None
         paths = [p for p in media.files("/") if p.endswith(f"{handle:016x}") and "/replicas/" in p]
         length = body.piece_bytes + bodies.LABEL_BYTES
-        data = durable_data(media.inode(paths[0]), length) if paths else b""
+        data = data_at(media, media.inode(paths[0]), 0, length, durable=True) if paths else b""
         return self._must_be_sealed(body, piece, data, name)
 
     def _must_be_sealed(self, body: Body, piece: int, stored: bytes, where: str) -> bytes:

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 from chunkserver.data_path import DataPath
-from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.chunk.handles import UNPACKED_GENERATION
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -23,11 +22,11 @@ from master.state import queries, snapshots
 from master.state.past import AsOf
 from master.state.records import Chunk
 from master.tables import Tables
+from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
 from tests.simulation.world.inode import PAGE_BYTES
-from tests.simulation.world.inode import Inode as SimInode
 
 WATCHED_BYTES = 3 * BLOCK_BYTES
 _ZERO_PAGE = bytes(PAGE_BYTES)
@@ -146,23 +145,12 @@ class SnapshotMonitor:
         media, path = self._stage.world.disk(name), entry.directory.replica_path(entry.handle)
         if id(media) in self._harmed or not media.exists(path):
             return None
-        inode = media.inode(path)
-        if durable:
-            return durable_data(inode, length)
-        content = bytearray(length)
-        inode.read_into(memoryview(content), DATA_OFFSET)
-        return bytes(content)
+        return data_at(media, media.inode(path), 0, length, durable=durable)
 
 
 def _form(entry: ReplicaEntry) -> tuple[int, bool]:
     """An overlay that was packed and unpacked has other replicas, with its borrowed blocks."""
     return entry.handle, entry.generation >= UNPACKED_GENERATION
-
-
-def durable_data(file: SimInode, length: int) -> bytes:
-    """Return the first bytes of a replica's data, as a power cut would leave them."""
-    pages = range(DATA_OFFSET // PAGE_BYTES, (DATA_OFFSET + length) // PAGE_BYTES + 1)
-    return b"".join(file._stable_pages.get(page, _ZERO_PAGE) for page in pages)[:length]
 
 
 def _chunks(tables: Tables, number: int) -> Iterator[tuple[Chunk, int]]:

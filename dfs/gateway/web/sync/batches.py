@@ -50,6 +50,7 @@ from dfs.namespace import acls
 from dfs.namespace.contents import FIRST_CONTENTS_VERSION
 from dfs.namespace.permissions import in_group, owns
 from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.storage_classes import key_of
 from dfs.sync import messages
 from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
 
@@ -118,6 +119,7 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         _must_match(hashlib.sha256(save.data).digest(), save.sum)
     encrypted_class = await originals.encrypted_class(scope, save)
     is_plain = _is_new_and_plain(save) and not (encrypted_class or save.revives)
+    is_plain = is_plain and not key_of(folder.attributes.storage_class)
     if is_plain and _services.stores_small_files(call.parts.client, save.folder):
         await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
