@@ -23,7 +23,7 @@ from builds import REPOSITORY, commit_named
 from hosts import CLIENTS, SERVERS, Hosts, address, network, require
 from page_cache import lock_in_memory
 from processes import Serving
-from systems import System, dfs_command, dfs_snapshot
+from systems import System, dfs_command, dfs_snapshot, encrypt_all
 from workloads.place import Refused, Snapshot, run
 
 # Starts the process of a mount, given its name, host and directory, and returns its number.
@@ -60,7 +60,7 @@ def hosted(
     There are two `clients` or more. Without a commit in its name, dfs is the code in `checkout`.
     """
     match name.partition("@"):
-        case ("dfs" | "dfs+cache" | "dfs+coded" | "dfs+late") as variant, at, commit:
+        case ("dfs" | "dfs+cache" | "dfs+coded" | "dfs+key" | "dfs+late") as variant, at, commit:
             start = partial(dfs, variant, commit_named(commit) if at else None, checkout)
             programs = ()
         case "moosefs" | "moosefs-sync", "", _:
@@ -72,7 +72,7 @@ def hosted(
             start, programs = seaweedfs, ("weed",)
         case _:
             peers = "moosefs, moosefs-sync, glusterfs, seaweedfs"
-            ours = "dfs, dfs+cache, dfs+coded, dfs+late, dfs@COMMIT"
+            ours = "dfs, dfs+cache, dfs+coded, dfs+key, dfs+late, dfs@COMMIT"
             raise Refused(f"{name} is none of {ours}, {peers}")
     require(*programs)
     return running(name, start, work, rtt_ms, mbit, clients)
@@ -177,6 +177,9 @@ def dfs(variant: str, commit: str | None, checkout: Path, hosts: Hosts, work: Pa
             as_client("class", "change", "standard", "--code=4+2")
         as_client("class", "apply", f"/{directory.relative_to(work / 'first')}")
 
+    if variant == "dfs+key":
+        hosts.wait_for("the chunkservers of dfs", partial(has_all_copies, work))
+        encrypt_all(as_client)
     return Started(servers, mounter, has_all_copies, pack, partial(dfs_snapshot, as_client))
 
 

@@ -4,6 +4,7 @@
     peers.py --with dfs,dfs@COMMIT --runs 5           this checkout beside another commit of it
     peers.py --with dfs,dfs@COMMIT --runs 10 --only "git add,fsync"       these lines again
     peers.py --with dfs,dfs+disks,dfs+disks@COMMIT    servers that must expect a disk to hang
+    peers.py --with dfs+key,dfs --only "MB/s"         a storage class with a key
     peers.py --with dfs,moosefs,glusterfs --hosts --rtt-ms 0.7 --headlines       between hosts
     peers.py NAME=DIRECTORY[,SECOND_MOUNT] ...        what is mounted already
 

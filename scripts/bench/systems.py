@@ -59,13 +59,17 @@ def system(name: str, work: Path, peers: Path) -> AbstractContextManager[System]
             return dfs(work, commit_named(commit))
         case "dfs+disks", _, commit:
             return with_second_disks(work, commit_named(commit) if commit else None)
+        case "dfs+key", "", _:
+            return with_key(work)
         case "moosefs", "", _:
             return moosefs(work, peers)
         case "glusterfs", "", _:
             return by_script(peers / "glusterfs.sh", work)
         case "local", "", _:
             return local(work)
-    raise Refused(f"{name} is none of dfs, dfs@COMMIT, dfs+disks, moosefs, glusterfs, local")
+    raise Refused(
+        f"{name} is none of dfs, dfs@COMMIT, dfs+disks, dfs+key, moosefs, glusterfs, local"
+    )
 
 
 def dfs_command(
@@ -109,6 +113,23 @@ def dfs(work: Path, commit: str | None = None) -> Iterator[System]:
         yield System(first, second, remount, processes, pack, partial(dfs_snapshot, as_client))
     finally:
         command("local", "down", root, "--force", "--purge", "--yes")
+
+
+def encrypt_all(as_client: Callable[..., None]) -> None:
+    """Give the root a storage class with a key. The servers share the client's folder of keys."""
+    as_client("class", "key", "bench")
+    as_client("class", "create", "secret", "--key=bench")
+    as_client("class", "set", "secret", "/")
+
+
+@contextmanager
+def with_key(work: Path) -> Iterator[System]:
+    """Like `dfs`, with all files in a class with a key."""
+    words, environment, code = dfs_command(None)
+    config = f"--config={work}/cluster/client.toml"
+    with dfs(work) as made:
+        encrypt_all(partial(run, *words, config, environment=environment, cwd=code))
+        yield made
 
 
 @contextmanager

@@ -20,6 +20,7 @@ def commits(place: Place, sizes: Sizes) -> Results:
     count, laps_s = sizes.commits, list[float]()
     work = {
         "sqlite transactions, /s": lambda: transactions(place.here / "database", range(count)),
+        "sqlite in WAL mode, synchronous=NORMAL, /s": lambda: logged(place.here / "wal", count),
         "open, append, close, /s": lambda: appends(place.here / "log", count),
         "4 KiB write + fsync, /s": lambda: synced_writes(
             place.here / "journal", laps(count, laps_s)
@@ -40,6 +41,16 @@ def database(place: Place, sizes: Sizes) -> Results:
         filling.execute("create table ballast as select randomblob(1000000)")
     took_s = place.timed(what, lambda: transactions(path, range(sizes.commits)), sizes.commits)
     return {what: sizes.commits / took_s}
+
+
+def logged(path: Path, count: int) -> None:
+    """Transactions in WAL mode, which sync only at checkpoints."""
+    with closing(sqlite3.connect(path, autocommit=True)) as database:
+        database.execute("pragma journal_mode = wal")
+        database.execute("pragma synchronous = normal")
+        database.execute("create table numbers (number integer)")
+        for number in range(count):
+            database.execute("insert into numbers values (?)", (number,))
 
 
 def appends(path: Path, count: int) -> None:

@@ -50,6 +50,7 @@ LINES: Plan = {
     ),
     "commits": (
         "sqlite transactions, /s",
+        "sqlite in WAL mode, synchronous=NORMAL, /s",
         "open, append, close, /s",
         "4 KiB write + fsync, /s",
         "4 KiB write + fsync, p99 ms",
