@@ -51,6 +51,7 @@ NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have tha
 SAVED_ASIDE = "saved aside"  # as `detail`: a replay has left out a change (J14)
 INSUFFICIENT = "insufficient"  # as `detail`: the role of the credential does not allow it
 ONLY_S3 = "only S3"  # as `detail`: the file or its bucket takes that only through S3
+KEY_MISSING = "key missing"  # as `detail`: the data is sound, but servers lack its key's file
 KEY_WITHHELD = "key withheld"  # as `detail`: the data is sound, but its key cannot be unwrapped
 
 RETRYABLE = frozenset(

@@ -14,12 +14,11 @@ as in a plain file, and `replica` recovers both alike. It does not authenticate:
 damage.
 
 No key is kept here. Each call asks for it, so a key that is withdrawn stops all use at once.
-Errors: OSError from the file, and Failure DISK with one of `KEY_ERRNOS`, which is no damage.
+Errors: OSError from the file, and Failure DISK without the key (`dfs.chunk.key_errors`).
 """
 
 from __future__ import annotations
 
-import errno
 import hmac
 from collections.abc import Callable, Iterator, Sequence
 
@@ -27,8 +26,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext, algori
 
 from chunkserver.disk.format import PADDING_BYTES, TABLE_OFFSET, Header
 from chunkserver.disk.sectors import SECTOR_BYTES
-from dfs.chunk.segments import KEY_ERRNOS
-from dfs.errors import KEY_WITHHELD, Code, Failure
+from dfs.chunk.key_errors import of_replica
+from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime import Buffer, File
 
@@ -46,12 +45,7 @@ def required_key(keys: Keys, digest: bytes) -> bytes:
     try:
         return keys(digest)
     except Failure as failure:
-        reason = errno.EKEYEXPIRED if failure.detail == KEY_WITHHELD else errno.ENOKEY
-        raise Failure(Code.DISK, failure.message, errno=reason) from None
-
-
-def is_key_missing(failure: BaseException | None) -> bool:
-    return isinstance(failure, Failure) and failure.errno in KEY_ERRNOS
+        raise of_replica(failure) from None
 
 
 def contents_of(file: File, header: Header, keys: Keys) -> File:

@@ -14,8 +14,8 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.replica import Replica
+from dfs.chunk.key_errors import key_problem
 from dfs.errors import Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.rpc.calls import copy_of
@@ -64,7 +64,7 @@ class ReplicaEntry:
         try:
             replica = self.directory.open(self.handle, known=self.state if self.recovered else None)
         except Failure as failure:
-            self.missing_key = copy_of(failure) if is_key_missing(failure) else None
+            self.missing_key = copy_of(failure) if key_problem(failure) else None
             raise
         self.missing_key = None
         self.contradicts_index = self.is_from_index and not self.describes(replica)

@@ -54,9 +54,10 @@ from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.deferred_size import DeferredSize, End
-from chunkserver.disk.encryption import Keys, contents_of, is_key_missing, no_keys
+from chunkserver.disk.encryption import Keys, contents_of, no_keys
 from chunkserver.disk.format import DATA_OFFSET, TABLE_BYTES, TABLE_OFFSET, Header
 from chunkserver.disk.headers import Headers, headers_after_stop, read_headers
+from dfs.chunk.key_errors import key_problem
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -479,7 +480,7 @@ class _Breaking:
     def __enter__(self) -> None: ...
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if isinstance(error, OSError) or is_key_missing(error):
+        if isinstance(error, OSError) or key_problem(error):
             self._replica.broken = True
             if self._length is not None:
                 self._truncate_back(DATA_OFFSET + self._length)

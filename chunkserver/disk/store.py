@@ -38,13 +38,13 @@ from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
-from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
 from chunkserver.disk.format import Header, block_bits, block_count, new_header
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.key_errors import key_problem
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
@@ -720,7 +720,7 @@ class Store(ReplicaIndex):
         except Failure as error:
             if error.code is Code.CORRUPT:
                 await self.lose(entry, error.message)
-            elif not is_key_missing(error):
+            elif not key_problem(error):
                 note_unreadable(self.damage, entry)
             raise self._named(error) from None
         self._has_opened(entry, replica)

@@ -25,7 +25,7 @@ from functools import partial
 from chunkserver.packs.bucket import Bucket, BucketSettings, parse_settings
 from dfs.chunk.segments import key_digest
 from dfs.config import Chunkserver
-from dfs.errors import Code, Failure
+from dfs.errors import KEY_MISSING, Code, Failure
 from dfs.kms.cache import KeyCache
 from dfs.kms.settings import path_in
 from dfs.kms.wrapped import KEY_BYTES as KEY_BYTES
@@ -81,7 +81,9 @@ class PackStorage:
         if key := self._keys.get(digest) or self.wrapped_keys.find(digest):
             return key
         text = f"{self._env.name} lacks the key {digest.hex()[:8]}: put its file back"
-        raise Failure(Code.DISK, f"{text} into {self._keys_dir}", errno=errno.EIO)
+        raise Failure(
+            Code.DISK, f"{text} into {self._keys_dir}", errno=errno.EIO, detail=KEY_MISSING
+        )
 
     def bucket(self, name: str) -> Bucket:
         """Raises Failure DISK if this server has no valid settings for it."""

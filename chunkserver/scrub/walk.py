@@ -31,7 +31,6 @@ import trio
 from chunkserver.disk import format as layout
 from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.encryption import is_key_missing
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
@@ -39,6 +38,7 @@ from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.state import ScrubState
 from chunkserver.scrub.throttle import Throttle, allowed_rate
 from dfs import backoff
+from dfs.chunk.key_errors import key_problem
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -214,7 +214,7 @@ class Walk:
             try:
                 return await self._verify_replica(handle)
             except Failure as failure:
-                if is_key_missing(failure):
+                if key_problem(failure):
                     return 0  # which `dfs status` reports; the other replicas must not wait for it
                 _log_unverified(handle, failure)
             failures += 1

@@ -23,7 +23,6 @@ are stored.
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import heapq
 import hmac
@@ -46,8 +45,6 @@ ZSTD_LEVEL = 6
 HOOKS, HOOK_BYTES = 8, 8  # that a chunk leaves at the masters
 PROBES = 64  # hooks with which a new chunk looks for similar ones
 KEY_DIGEST_BYTES = SALT_BYTES = 16
-# From a server without a replica's key: it lacks the file, or cannot unwrap the key at present.
-KEY_ERRNOS = errno.ENOKEY, errno.EKEYEXPIRED
 _RAW, _ZSTD, _FRAMES = b"\0", b"\1", b"\2"
 _FRAMES_HEAD = struct.Struct(">cB")
 _FRAME_ENTRY = struct.Struct(">II8s")

@@ -177,17 +177,33 @@ class Performer(Protocol):
 
 
 async def set_class(
-    client: Performer, inode: int, number: int, caller: Credentials, home_class: int | None = None
+    client: Performer,
+    inode: int,
+    number: int,
+    caller: Credentials,
+    home_class: int | None = None,
+    *,
+    is_record: bool = False,
 ) -> None:
-    """Give an inode and its chunks a class. If this ends early, repeating it finishes the work."""
+    """Give an inode and its data a class. If this ends early, repeating it finishes the work.
+
+    A small file moves to a chunk if the class has a key, unless it `is_record` of a service.
+    """
     first_index = 0
     while True:
         answer = await client.perform(SetClass(inode, number, caller, first_index, home_class))
         assert isinstance(answer, ClassSet), answer
         if not (first_index := answer.next_index):
             break
-    if key_of(number) and isinstance(client, Client):
+    if key_of(number) and isinstance(client, Client) and not is_record:
         await encrypt_contents(client, inode)
+
+
+async def is_with_masters(client: Client, inode: int) -> bool:
+    """Whether the masters store bytes of the file."""
+    shard = await client.client_of(inode)
+    row = await shard.shared.rows.ask(partial(queries.inode_record, number=inode), Wanted(inode))
+    return bool(row.contents and row.size_bytes)
 
 
 async def encrypt_contents(client: Client, inode: int) -> bool:
@@ -195,11 +211,9 @@ async def encrypt_contents(client: Client, inode: int) -> bool:
 
     Returns False if it stays, since the cluster's upgrade is not over.
     """
-    shard = await client.client_of(inode)
-    question = partial(queries.inode_record, number=inode)
-    row = await shard.shared.rows.ask(question, Wanted(inode))
-    if not (row.contents and row.size_bytes and key_of(row.storage_class)):
+    if not await is_with_masters(client, inode):
         return True
+    shard = await client.client_of(inode)
     file = await shard.open_file(inode, ROOT, write=False)
     try:
         await file.encrypt_contents()

@@ -21,6 +21,7 @@ from typing import Generic, Self, TypeVar
 import msgspec
 
 from dfs.client import Client
+from dfs.client.classes import is_with_masters
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
@@ -28,7 +29,7 @@ from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.rights import insufficient
-from dfs.namespace.storage_classes import when_restored
+from dfs.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
 
 T = TypeVar("T")
@@ -165,7 +166,7 @@ class Documents(Generic[T]):
             value = change(await self._parse(name, found))
             # Another gateway was faster; it may have removed the document.
             with ignoring(errno.ESTALE, errno.ENOENT):
-                storage_class = when_restored(found.storage_class, protect_as)
+                storage_class = when_restored(await self._protection_of(found), protect_as)
                 await self._write(name, value, stamp_of(found), storage_class)
                 return value
         raise self._too_busy()
@@ -337,11 +338,19 @@ class Documents(Generic[T]):
             return known  # a new document under that name would be another file
         return None
 
+    async def _protection_of(self, found: Attributes) -> int:
+        """A document that the masters store may have a key only because the root has one."""
+        is_encrypted = key_of(found.storage_class) > 0
+        is_encrypted = is_encrypted and not await is_with_masters(self._files.client, found.inode)
+        return found.storage_class if is_encrypted else 0
+
     async def _write(self, name: str, value: T, expects: Stamp | None, protect_as: int) -> None:
         folder, files = await self._directory(name, make=True), self._files.anew()
         assert folder is not None
         async with await NewFile.begin(files, folder, PRIVATE) as new:
             await new.protect_as(protect_as)
+            if not key_of(protect_as):
+                new.file.keep_with_masters()
             await new.file.write(0, msgspec.json.encode(value))
             await new.finish()
             names = folder, new.temporary, folder, self._file_name(name)

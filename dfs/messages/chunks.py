@@ -16,7 +16,7 @@ that differ (`SettleBlocks`). Then it lets them serve the new version (`EndSettl
 Every step may be repeated.
 
 From level 22 on, a message that may create a replica has the `key_digest` of the key that encrypts
-it, if any. That key never encrypts a payload. A server without it answers DISK (`KEY_ERRNOS`).
+it, if any. That key never encrypts a payload. `dfs.chunk.key_errors` has the errors without it.
 
 A client with a credential adds the `token` of the chunk's location (`dfs.chunk.tokens`).
 

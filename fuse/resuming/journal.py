@@ -24,6 +24,7 @@ from dfs.client import Client, OpenFile
 from dfs.client.file.runs import Run
 from dfs.errors import unknown_format
 from dfs.messages.common import Credentials
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 from fuse.resuming.state import Facts
 
@@ -109,13 +110,18 @@ class Journal:
     async def add(self, inode: int, offset: int, data: Buffer, uid: int, *, appends: bool) -> None:
         """Keep a write that the client has just taken. If it cannot be kept, it is flushed."""
         self.note_validity()
-        if self._leases.is_ours(inode) and self._leases.left_s() > 1:
+        if self._leases.is_ours(inode) and self._leases.left_s() > 1 and self._may_keep(inode):
             file = self._files.setdefault(inode, _File())
             with suppress(OSError):
                 self._append(inode, file, _HEAD.pack(offset, len(data), uid, appends), data)
                 if file.size_bytes < SEGMENT_BYTES:
                     return
         await self.settle((inode,))
+
+    def _may_keep(self, inode: int) -> bool:
+        """The journal is not encrypted, so it leaves out files whose storage class has a key."""
+        row = self._leases.held.record(inode)
+        return row is not None and not key_of(row.storage_class)
 
     def _append(self, inode: int, file: _File, head: bytes, data: Buffer) -> None:
         if file.descriptor is None:

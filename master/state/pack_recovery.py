@@ -41,7 +41,7 @@ from master.state.pack_commands import (
 from master.state.packs import NS, Pack
 from master.state.records import Chunk
 from master.state.transaction import Transaction
-from master.tables import CHUNKS, SETTINGS
+from master.tables import CHUNKS, SETTINGS, Tables
 
 
 def note_leftovers(transaction: Transaction, command: NoteLeftovers) -> Done:
@@ -155,13 +155,20 @@ def adopt_unpacked(transaction: Transaction, command: AdoptUnpacked) -> Done:
             chunk.redundancy = Redundancy(command.copies)
         references.release_packs(transaction, chunk)
         references.drop_map(transaction, chunk)
-        chunk.fresh, chunk.key_class = False, storage_classes.key_class(tables, chunk.storage_class)
+        chunk.fresh, chunk.key_class = False, _another_key(tables, chunk)
         if length_bytes := cuts.get(chunk.handle):
             chunk.cut_bytes = min(length_bytes, chunk.cut_bytes or length_bytes)
             chunk.length_bytes = length_bytes
         tables.put(CHUNKS, key(chunk.handle), chunk.encode())
         recovery.adopt(transaction, adoption)
     return Done()
+
+
+def _another_key(tables: Tables, chunk: Chunk) -> int:
+    """The key of adopted replicas is unknown. With a wrong one in its row, it is packed anew."""
+    if key_of(chunk.storage_class):
+        return 0
+    return storage_classes.key_class(tables, max(storage_classes.by_number(tables), default=0))
 
 
 def end_search(transaction: Transaction, command: EndSearch) -> Done:

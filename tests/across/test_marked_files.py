@@ -12,10 +12,12 @@ import sys
 import pytest
 
 import dfs
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from tests.across.office import BUCKET, ENCRYPTED, TEAM, Office
 from tests.across.ways import S3, Dav, Device, Editor, Fsspec, Mount, Pages
 from tests.local.driver import Local
 from tests.waiting import until
+from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [
     pytest.mark.mount,
@@ -171,3 +173,54 @@ def test_no_file_on_any_server_has_the_mark(marked, tmp_path):
     found = " ".join(marked.with_mark())
     assert "/master-" in found
     assert "/chunkserver-" in found
+
+
+@pytest.mark.long(covered_by="test_no_file_on_any_server_has_the_mark")
+def test_a_class_of_the_level_before_opens_whole_and_is_encrypted_by_apply(tmp_path):
+    local, old, new = Cluster(tmp_path), secrets.token_bytes(16), secrets.token_bytes(16)
+    config = "--config", local.root / "client.toml"
+
+    def run(*words):
+        done = local.dfs(*config, *words)
+        assert done.returncode == 0, done.stderr
+
+    def with_mark(mark, pattern):
+        run("sync", local.mount)
+        files = (path for path in local.root.glob(pattern) if path.is_file())
+        return [path for path in files if mark in path.read_bytes()]
+
+    def check():
+        for name, data in files.items():
+            assert (local.mount / name).read_bytes() == data, name
+
+    files = {f"{kind}-{count}": old * count for kind in "ab" for count in (3, 20_000)}
+    local.source = source_of("d6973cec", tmp_path / "earlier")
+    try:
+        local.ok("up", "--masters", 1, "--mount", local.mount)
+        run("class", "key", "vault")
+        run("class", "create", ENCRYPTED, "--key", "vault")
+        run("class", "set", ENCRYPTED, "/")
+        (local.mount / "packed").write_bytes(old * 20_000)
+        run("class", "apply", "/")
+        for name, data in files.items():
+            (local.mount / name).write_bytes(data)
+        files["packed"] = old * 20_000
+        assert with_mark(old, "chunkserver-*/**/*")
+        local.ok("down")
+        local.source = None
+        local.ok("up")
+        local.until(lambda: local.overview()["leader"]["level"] >= ENCRYPTED_REPLICAS)
+        local.ok("down")  # so that the mount knows the level from its start
+        local.ok("up")
+        check()
+        for name in ("a-3", "a-20000", "packed"):
+            with (local.mount / name).open("ab") as file:
+                file.write(new)
+            files[name] += new
+        assert with_mark(new, "chunkserver-*/**/*") == with_mark(new, "master-*/*") == []
+        run("class", "apply", "/")
+        local.until(lambda: not with_mark(old, "chunkserver-*/**/replicas/*/*"))
+        check()
+        run("fsck", "--deep")
+    finally:
+        local("down", "--force", "--purge", "--yes")

@@ -309,6 +309,8 @@ async def servers_start_repair_and_compact_without_keys(r: Rig) -> None:
     await r.write(b"dead", content(2, 100_000))
     await r.apply()
     await r.write(b"waits", content(3, 100_000), sync=True)
+    # A replica that is in use when its server dies needs a resync, and that needs the key.
+    await r.until(lambda: not any(one.store.in_use() for one in r.cluster.storing.values()))
     r.world.isolate(NODE)
     for node in r.servers:
         r.world.crash(node, power_loss=False)
@@ -334,7 +336,7 @@ async def servers_start_repair_and_compact_without_keys(r: Rig) -> None:
         await r.create("another", key="archive")
     found = await r.findings()
     assert set(found) == {"KMS_FAILING", "CLASS_KEY_MISSING"}
-    assert "wait unencrypted to be packed; see `dfs kms status`" in found["CLASS_KEY_MISSING"]
+    assert "chunkserver 1, 2, 3; see `dfs kms status`" in found["CLASS_KEY_MISSING"]
     assert r.packs() == [pack]
     assert await r.cluster.until_redundant(60)
     r.world.heal()

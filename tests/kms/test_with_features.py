@@ -402,8 +402,10 @@ async def a_mirror_waits_for_a_key(sites: two_sites.Sites) -> None:
         await a.clock.sleep(KEEP_S + 2)
         await sites.b.ask(Verify(Depth.CHECKSUMS))
         await sites.until_problem(sites.b, "the verification fails", timeout_s=30)
-        await a.overwrite(b"old", 0, b"rounds go on")
+        await a.write(b"rounds without data go on", b"")
         await sites.until_current()
+        await a.overwrite(b"old", 0, b"this waits for the key")
+        await sites.until_problem(sites.b, "the mirror cannot write")
         for node in b.servers:
             b.configure(node, a.token)
         await sites.until(lambda: not sites.b.site.verification.depth)

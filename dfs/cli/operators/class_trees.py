@@ -159,7 +159,9 @@ class _Setting:
         async def set_one(path: bytes, inode: int) -> None:
             try:
                 with ignoring(errno.ENOENT), naming(path):
-                    await classes.set_class(session.client, inode, number, session.caller, home)
+                    how = inode, number, session.caller, home
+                    is_record = class_versions.is_record(path)
+                    await classes.set_class(session.client, *how, is_record=is_record)
                     self._outcome.succeed()
             except Failure as failure:
                 failures.append(failure)
@@ -234,7 +236,8 @@ async def _encrypt_small_files(
 
     batch = []
     async for path, file in entries:
-        if key_of(file.storage_class) and 0 < file.allocated_bytes <= CONTENTS_MAX_BYTES:
+        may_be_small = 0 < file.allocated_bytes <= CONTENTS_MAX_BYTES
+        if may_be_small and key_of(file.storage_class) and not class_versions.is_record(path):
             batch.append((path, file))
         if len(batch) == SET_AT_ONCE:
             await for_each(batch, encrypt)

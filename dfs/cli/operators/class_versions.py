@@ -6,11 +6,20 @@ the tree would leave them unencrypted, or under a key that is about to be destro
 
 from __future__ import annotations
 
+import posixpath
+import re
+
 from dfs.cli.target import CommandSession
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT, Attributes
 
 BUCKETS = b"/.dfs-s3/buckets"
+_RECORD = re.compile(rb"/\.dfs-s3/(?!.*/versions/)", re.DOTALL)
+
+
+def is_record(path: bytes) -> bool:
+    """Whether the path is that of a service's record, and not of an old version beside them."""
+    return _RECORD.match(posixpath.normpath(b"/" + path.lstrip(b"/"))) is not None
 
 
 async def directories(session: CommandSession, path: bytes) -> list[tuple[bytes, Attributes]]:

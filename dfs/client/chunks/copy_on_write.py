@@ -37,6 +37,7 @@ from dfs.messages.chunks import ChunkChanged, DataMap, ReadTable, SyncChunk, Wri
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime.network import Buffer
 from dfs.upgrade.levels import AT_REST
 
@@ -233,12 +234,14 @@ class Copies:
 
         With its `shape`, the old chunk is known to be durable.
         """
-        if self._shared.sessions.level < AT_REST or self._locations.lacks_key(location):
+        if self._shared.sessions.level < AT_REST:
             return {}
         cut_bytes = CHUNK_BYTES if location.cut_bytes is None else location.cut_bytes
         whole = with_data & bitmaps.covered(0, cut_bytes)
         offered, sizes = dict[int, int](), dict[int, int]()
         for source, blocks in overlays.sources(location):
+            if key_of(source.key_class) != key_of(self._locations.key_class):
+                continue  # it would stay in use under that key
             lent = blocks & whole
             if shape is not None and source is location:
                 offered[source.handle] = lent & bitmaps.covered(0, shape.length_bytes)

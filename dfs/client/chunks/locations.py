@@ -14,7 +14,7 @@ first commit would show that. So only the writer that has made the chunk changes
 it fails (`may_have_leftovers`). Any other replaces it first, like a shared one.
 
 So does the writer of a chunk that lacks the key of its file's class, since the file got that class
-later. Its copy borrows nothing (`lacks_key`).
+later (`_lacks_key`). A copy borrows only what has its own key.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class ChunkLocations:
         self.key_class = key_class_of(self._shared, storage_class)
         self.invalidate()
 
-    def lacks_key(self, location: ChunkLocation) -> bool:
+    def _lacks_key(self, location: ChunkLocation) -> bool:
         """Whether the chunk is not encrypted as new data of the file has to be."""
         return key_of(self.key_class) not in (0, key_of(location.key_class))
 
@@ -374,7 +374,7 @@ class ChunkLocations:
                 cut_bytes=None if is_truncated else chunk.cut_bytes,
                 fresh=chunk.fresh and chunk.handle not in self._filled,
                 blocks=self._reported_blocks.get(chunk.handle, chunk.blocks),
-                shared=chunk.shared or self.lacks_key(chunk),
+                shared=chunk.shared or self._lacks_key(chunk),
             )
 
     def _corrected(self, overlay: ChunkLocation, *, is_truncated: bool) -> ChunkLocation:

@@ -16,6 +16,7 @@ from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 
+from dfs.chunk.key_errors import key_problem
 from dfs.client.chunks import overlays
 from dfs.client.chunks._hedging import ReadKind
 from dfs.client.chunks.fetching import LASTING, ChunkFetcher
@@ -23,7 +24,7 @@ from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.disk_cache.chunks import CachedChunks
 from dfs.client.shared import Shared
-from dfs.errors import KEY_WITHHELD, THROTTLED, Code, Failure
+from dfs.errors import THROTTLED, Code, Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.network import Buffer
 
@@ -192,9 +193,8 @@ class ChunkReader:
             f" unreadable at [{offset}, {offset + length_bytes}): {last.message}"
         )
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
-        # A write that needs these bytes waits for a rate limit, and a mirror waits for a key.
-        detail = last.detail if last.detail in (THROTTLED, KEY_WITHHELD) else ""
-        detail = KEY_WITHHELD if last.errno == errno.EKEYEXPIRED else detail
+        # A write that needs these bytes waits for a rate limit or a key, and so may a mirror.
+        detail = THROTTLED if last.detail == THROTTLED else key_problem(last)
         return Failure(last.code, text, errno=errno.EIO, detail=detail)
 
 

@@ -38,7 +38,7 @@ import trio
 
 from dfs.chunk import bitmaps, tokens
 from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.segments import KEY_ERRNOS
+from dfs.chunk.key_errors import key_problem
 from dfs.client.chunks import _whole_blocks
 from dfs.client.chunks._carried_write import Carrying
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
@@ -485,7 +485,7 @@ class ChunkWriter:
         """
         is_patient = self._shared.hard or failure.detail == THROTTLED
         waits = is_patient and (request.syncs or request.changes)
-        is_down = failure.retryable or failure.code in _SERVER_DOWN or failure.errno in KEY_ERRNOS
+        is_down = failure.retryable or failure.code in _SERVER_DOWN or key_problem(failure)
         if not (waits and is_down) or self._stopped is not None:
             return False
         request.backoff.extend()
@@ -504,7 +504,7 @@ class ChunkWriter:
             self._shared.sessions.lose(self._session)
         if failure.code is Code.DISK:
             request.disk_error = failure
-        if failure.code is Code.DISK and request.syncs:
+        if failure.code is Code.DISK and request.syncs and not key_problem(failure):
             for server in _to_blame(location, failure):
                 request.unsynced[server, location.version] = failure
         self._must_go_on()

@@ -56,6 +56,7 @@ class SmallFile:
         self._errors = 0  # that there had been when the file moved to chunks
         self._allocated_bytes = 0  # up to there fallocate(2) has promised space
         self.is_secret = False  # whether its class has a key
+        self.is_record = False  # see `OpenFile.keep_with_masters`
 
     async def load(self) -> bytes | None:
         """Return the bytes, without the zeros at the end; None for a file with chunks."""
@@ -102,7 +103,7 @@ class SmallFile:
 
         Masters without space for more small files still keep the bytes that they have.
         """
-        if stop > CONTENTS_MAX_BYTES or self.is_secret:
+        if stop > CONTENTS_MAX_BYTES or (self.is_secret and not self.is_record):
             return False
         has_space = stop <= max(self._allocated_bytes, len(self._data or b""))
         return has_space or self._shared.leases.small_files

@@ -192,6 +192,13 @@ class OpenFile:
             await self._state.announce_size(offset + done)
         return done
 
+    def keep_with_masters(self) -> None:
+        """Let the file be a row while it is small, even if its class has a key.
+
+        This is for the records of services, which dumps must have and which need no chunkserver.
+        """
+        self._state.keep_with_masters()
+
     async def encrypt_contents(self) -> None:
         """Move a small file from the masters to a chunk, if its class has a key.
 

@@ -220,6 +220,10 @@ class FileState(ChangingFile):
             is_awaited = False
             raise
 
+    def keep_with_masters(self) -> None:
+        """See `OpenFile.keep_with_masters`."""
+        self._small.is_record = True
+
     async def encrypt_contents(self) -> None:
         """See `OpenFile.encrypt_contents`. Writers wait meanwhile."""
         backoff = self._shared.backoff()

@@ -98,8 +98,7 @@ def test_old_s3_versions_get_the_key_of_their_objects(dfs: Dfs) -> None:
     dfs.ok("class", "set", "-r", "objects", ":/site/a")
     assert [one["class"] for one in dfs.json("class", "list", *versions)] == ["objects", "standard"]
     assert dfs("class", "apply", ":") == Exit.OK
-    assert "not encrypted: 1 file of up to 16 KiB" in dfs.err
-    assert listed(dfs)["objects"]["plain_bytes"] == len(DATA)
+    assert listed(dfs)["objects"]["plain_bytes"] == len(DATA) + len(b"small")
 
 
 def test_apply_says_which_class_never_packs(dfs: Dfs) -> None:

@@ -103,8 +103,11 @@ def test_replicas_count_for_their_key_until_they_have_the_next(tmp_path, has_nex
         second = await keyed(p, "second", seed=2, after_s=NEVER) if has_next_key else 1
         await p.set_class(second, b"f")
         assert (await p.use(first)).waiting_bytes >= len(OLD)
+        await p.clone(b"f", b"changed")
+        await p.overwrite(b"changed", 0, b"new")
+        assert (await chunk_of(p, b"changed")).bases == ()
         await classes.freeze(p.client)
-        await p.until(lambda: p.cluster.leadership().packs.packer.done[0] == 2)
+        await p.until(lambda: p.cluster.leadership().packs.packer.done[0] == 2)  # packed, unpacked
         await p.cluster.until_clean()
         assert (await p.use(first)).waiting_bytes == 0
         assert (await chunk_of(p, b"f")).packing is None
@@ -141,7 +144,9 @@ def test_a_missing_key_is_no_damage_and_a_mount_waits_for_it(
     async def scenario(p: Packs) -> None:
         await p.set_class(await keyed(p))
         await p.write(b"resting", OLD, sync=True)
-        inodes = await p.write(b"growing", OLD, sync=True), await p.write(b"new", b"")
+        inodes = [await p.write(b"frozen", OLD, sync=True)]
+        await classes.freeze(p.client)
+        inodes += await p.write(b"growing", OLD, sync=True), await p.write(b"new", b"")
         await p.use()  # the leader counts now, not in a minute
         p.remove_key("secret")
         for server in p.cluster.chunkservers if restarts else ():
@@ -154,7 +159,7 @@ def test_a_missing_key_is_no_damage_and_a_mount_waits_for_it(
 
         async def append(mount, inode: int) -> None:
             file = await mount.open_file(inode, ROOT, write=True)
-            await file.append(NEW)
+            await file.append(NEW[:100])
             await file.sync()
             await file.close()
 
@@ -165,7 +170,7 @@ def test_a_missing_key_is_no_damage_and_a_mount_waits_for_it(
             problems = (await p.status()).packs.problems
             assert [(one.kind, one.is_unreadable) for one in problems] == [("key", True)]
             p.put_key("secret")
-        p.files |= {b"growing": OLD + NEW, b"new": NEW}
+        p.files |= {b"frozen": OLD + NEW[:100], b"growing": OLD + NEW[:100], b"new": NEW[:100]}
         assert await p.cluster.until_redundant(300)
         assert not in_quarantine(p)
         assert not (await p.cluster.fsck(p.client, deep=True)).findings

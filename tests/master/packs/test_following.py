@@ -9,6 +9,8 @@ import pytest
 
 from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
+from master import upgrade
 from master.state.pack_commands import NoteBusy
 from tests.support.scenarios import content
 from tests.support.sim_packs import CHUNKS, Packs, simulate
@@ -84,18 +86,26 @@ def test_a_key_can_be_retired_after_an_overlay_has_left_its_class(tmp_path) -> N
     simulate(tmp_path, 3, scenario)
 
 
-def test_apply_names_a_file_that_is_written_meanwhile_and_busy_data_keeps_its_key(tmp_path) -> None:
+@pytest.mark.parametrize("level", [ENCRYPTED_REPLICAS - 1, ENCRYPTED_REPLICAS])
+def test_a_file_that_is_written_during_apply_is_encrypted_or_named_and_busy_data_keeps_its_key(
+    tmp_path, monkeypatch, level
+) -> None:
+    monkeypatch.setattr(upgrade, "HIGHEST", level)
+
     async def scenario(p: Packs) -> None:
-        await p.set_class(await secret_class(p))
         inode = await p.write(b"f", DATA)
+        await p.set_class(await secret_class(p), b"f")
         await classes.freeze(p.client)
         await p.overwrite(b"f", 0, b"new")
         await p.world.clock.sleep(2)
-        assert (await classes.apply(p.client, [inode])).written == (inode,)
+        assert (await classes.apply(p.client, [inode])).written == (inode,) * (
+            level < ENCRYPTED_REPLICAS
+        )
         await p.apply()
         await p.cluster.leading().raft.propose(NoteBusy((await handle_of(p, b"f"),)))
         p.cluster.leadership().packs.wake()
         await p.world.clock.sleep(5)
+        assert bool(p.on_disks(of_packs=False)) == (level == ENCRYPTED_REPLICAS)
         assert not p.is_on_disks(SECRET)
 
     simulate(tmp_path, 3, scenario)
