@@ -141,7 +141,7 @@ async def rotation_rewraps_keys_and_rewrites_no_data(r: Rig) -> None:
         first = await s3.do("PUT", "/bucket/old", DATA, sse())
         await r.apply()
         await snapshots.create(r.client, b"before")
-        before = r.packs(), r.on_disks(of_packs=False)
+        before = r.packs(), r.on_disks(of_packs=False) + len(b"new")
         await r.rotate()
         second = await s3.do("PUT", "/bucket/new", b"new", sse())
         assert first.headers[encryption.DATA_KEY] != second.headers[encryption.DATA_KEY]

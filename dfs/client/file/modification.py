@@ -19,13 +19,14 @@ from typing import TypeVar
 
 import msgspec
 
+from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.locations import key_class_of
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.runs import RUN_S, Run, RunLimits
 from dfs.client.replay.journal import Origin, Write
 from dfs.client.rows.local_changes import Extents
-from dfs.errors import os_failure
+from dfs.errors import Code, Failure, os_failure
 from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
@@ -33,6 +34,7 @@ from dfs.messages.operations import SetAttributes, SetContents
 from dfs.namespace import flags
 from dfs.namespace.permissions import bits_lost_by_change
 from dfs.namespace.records import BLOCK_BYTES_OF_STAT
+from dfs.rpc.retry import retry
 from dfs.runtime.network import Buffer
 
 T = TypeVar("T")
@@ -243,6 +245,37 @@ class ChangingFile(KnownFile):
         if self._has_new_key:
             async with self._writes.paused():
                 self._locations.use_key_of(self.storage_class)
+
+    def keep_with_masters(self) -> None:
+        """See `OpenFile.keep_with_masters`."""
+        self._small.is_record = True
+
+    async def encrypt_contents(self) -> None:
+        """See `OpenFile.encrypt_contents`. Writers wait meanwhile."""
+        backoff = self._shared.backoff()
+        copies = Copies(self._shared, self._locations, self._writes.session, lambda _: None)
+
+        async def attempt() -> None:
+            self._small.invalidate()
+            if (small := await self._load_small()) and self._locations.key_class:
+                await copies.replace_contents(small, (await self._look()).data_version)
+
+        async def recover(failure: Failure) -> None:
+            if backoff.is_over or failure.code in (Code.ERRNO, Code.NO_SESSION):
+                raise failure
+            await backoff.wait()
+
+        await self._until_answered(self.own)
+        try:
+            await self._look()
+            await self._follow_key()
+            async with self._writing_small, self._writes.paused():
+                try:
+                    await retry(attempt, recover)
+                finally:
+                    self._small.invalidate()
+        finally:
+            self._shared.leases.end_write(self.inode)
 
     async def own(self) -> None:
         """Get ownership of the file, and keep it until `Leases.end_write`."""

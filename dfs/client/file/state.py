@@ -18,7 +18,6 @@ from typing import Protocol, Self
 import trio
 
 from dfs.client._lanes.settled_file import SettledFile
-from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.holes import chunks_with_data, seek, seek_in_chunks
 from dfs.client.file._lease import FileLease
 from dfs.client.file.data_versions import History
@@ -40,7 +39,6 @@ from dfs.messages.operations import CloneChunks, CommitWrite
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
 from dfs.namespace.snapshot_inodes import is_history
-from dfs.rpc.retry import retry
 from dfs.runtime.network import Buffer
 from dfs.runtime.shielding import run_shielded
 
@@ -219,37 +217,6 @@ class FileState(ChangingFile):
         except trio.Cancelled:
             is_awaited = False
             raise
-
-    def keep_with_masters(self) -> None:
-        """See `OpenFile.keep_with_masters`."""
-        self._small.is_record = True
-
-    async def encrypt_contents(self) -> None:
-        """See `OpenFile.encrypt_contents`. Writers wait meanwhile."""
-        backoff = self._shared.backoff()
-        copies = Copies(self._shared, self._locations, self._writes.session, lambda _: None)
-
-        async def attempt() -> None:
-            self._small.invalidate()
-            if (small := await self._load_small()) and self._locations.key_class:
-                await copies.replace_contents(small, (await self._look()).data_version)
-
-        async def recover(failure: Failure) -> None:
-            if backoff.is_over or failure.code in (Code.ERRNO, Code.NO_SESSION):
-                raise failure
-            await backoff.wait()
-
-        await self._until_answered(self.own)
-        try:
-            await self._look()
-            await self._follow_key()
-            async with self._writing_small, self._writes.paused():
-                try:
-                    await retry(attempt, recover)
-                finally:
-                    self._small.invalidate()
-        finally:
-            self._shared.leases.end_write(self.inode)
 
     async def clone(
         self,
