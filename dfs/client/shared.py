@@ -74,6 +74,7 @@ class Replays(Protocol):
     rescuer: Any  # the client that makes rescue folders
     # Gets the client of a replay. Returns why nothing may be applied, or "".
     objection: Callable[[Any], Awaitable[str]] | None
+    top: int  # the directory that the mount shows, and that has its rescue folders; 0: the root
 
     async def carry_out[O: Operation, A](
         self, attempt: Callable[[O, ClientSession], Awaitable[A]], operation: O

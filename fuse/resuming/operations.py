@@ -3,6 +3,7 @@
 The facts:
 
     ("handle", NUMBER)            inode and flags of an open file
+    ("opener", NUMBER)            the uid that has opened it, unless that is 0
     ("locks", INODE)              the locks that programs hold, and the handle of each
     ("appended", INODE)           the number of the last request that appends, and where, or DONE
     ("failed", INODE)             data of an open file is lost, and no sync has reported that
@@ -154,6 +155,7 @@ class ResumableOperations(Operations):
         assert isinstance(file, OpenFile)
         self._journal.note_validity()  # which forgets the handles that have failed
         info = super()._opened(JournaledFile(file, self._journal), flags, creator)
+        self._facts.put(("opener", info.fh), file.caller.uid or None)
         self._facts.put(("handle", info.fh), (file.inode, flags))
         return info
 
@@ -161,6 +163,7 @@ class ResumableOperations(Operations):
     async def release(self, fh: FileHandleT) -> None:
         inode = inode_of_request()
         self._facts.put(("handle", fh), None)
+        self._facts.put(("opener", fh), None)
         try:
             await super().release(fh)
         finally:

@@ -79,6 +79,8 @@ class Resumed(Mounting):
         self._waiter: waiter.Waiter | None = None
         self._resends = True
         client.snapshots_name, client.shared.leases.caches = b"", self.kernel_cache
+        assert client.shared.recovery is not None
+        client.shared.recovery.top = wanted.inode
         self.want_lanes(client)
         report_limits(client)
 

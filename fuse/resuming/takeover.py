@@ -17,7 +17,7 @@ from pathlib import Path
 
 from dfs.client import Client, OpenFile
 from dfs.client.replay.journal import Origin, Write
-from dfs.client.replay.repetition import CHANGED, Unapplied
+from dfs.client.replay.repetition import CHANGED, LOCK_LOST, Unapplied
 from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.errors import Code, ignoring
 from dfs.messages.common import ROOT, Credentials, Done
@@ -45,8 +45,9 @@ async def take_over(
             await sessions.open_inode(inode)
             held.append(inode)
     lost = await _inherit_locks(client, facts, operations)
+    _bar_files(directory, facts, handles)
     lost |= await replay(client, directory, facts, lambda inode: _forget(facts, handles, inode))
-    for kind in ("failed", "kept"):
+    for kind in ("failed", "kept", "barred file"):
         for (inode,) in facts.keys(kind):
             lost.add(inode)
             _forget(facts, handles, inode)
@@ -58,6 +59,9 @@ async def take_over(
         else:
             log.error("inode %d: an open file is lost with the last process", inode)
             facts.put(("handle", number), None)
+    for (number,) in facts.keys("opener"):
+        if not facts.get(tuple[int, int], "handle", number):
+            facts.put(("opener", number), None)
     for inode in held:
         sessions.close_inode(inode)
 
@@ -66,6 +70,30 @@ def _forget(facts: Facts, handles: dict[int, tuple[int, int] | None], inode: int
     for number, handle in handles.items():
         if handle and handle[0] == inode:
             facts.put(("handle", number), None)
+
+
+def _opener(facts: Facts, handle: int) -> int:
+    return facts.get(int, "opener", handle) or 0
+
+
+def _bar_files(directory: Path, facts: Facts, handles: dict[int, tuple[int, int] | None]) -> None:
+    """Note the files that a lost lock may have guarded (J12).
+
+    Two facts let a later process go on with that:
+
+        ("barred", UID)          this user has lost an exclusive lock
+        ("barred file", INODE)   such a user has written to the file, or has it open for writing
+    """
+    if not (barred := [uid for (uid,) in facts.keys("barred")]):
+        return
+    for number, (inode, flags) in ((n, one) for n, one in handles.items() if one):
+        if flags & os.O_ACCMODE and _opener(facts, number) in barred:
+            facts.put(("barred file", inode), True)
+    for inode, paths in journal.segments(directory).items():
+        if any(write.uid in barred for path in paths for write in journal.writes_in(path)):
+            facts.put(("barred file", inode), True)
+    for uid in barred:
+        facts.put(("barred", uid), None)
 
 
 async def _inherit_locks(client: Client, facts: Facts, operations: ResumableOperations) -> set[int]:
@@ -78,6 +106,8 @@ async def _inherit_locks(client: Client, facts: Facts, operations: ResumableOper
     for inode, (held, numbers) in found.items():
         for lock, number in zip(held, numbers, strict=True):
             if inode in lost:
+                if lock.exclusive:
+                    facts.put(("barred", _opener(facts, number)), True)
                 facts.put(("handle", number), None)
             else:
                 operations.locks.note(inode, number, lock)
@@ -112,8 +142,8 @@ async def save_aside(client: Client, directory: Path, reason: str) -> None:
 
 async def _rescue(client: Client, state: Path, inode: int, paths: list[Path], reason: str) -> None:
     """The volume's root gets the folder, since the journal does not know the file's directory."""
-    known = Circumstances({inode: Origin(Wanted.read(state).inode)}, {})
-    rescue = Rescue(client, os.uname().nodename, known)
+    top = Wanted.read(state).inode
+    rescue = Rescue(client, os.uname().nodename, Circumstances({inode: Origin(top)}, {}), top)
     writes = (write for path in paths for write in journal.writes_in(path))
     await rescue.run(
         Unapplied(Write(inode, at, at + len(data), data, Credentials(uid, 0)), reason)
@@ -132,16 +162,11 @@ async def replay(
     """
     lost = set[int]()
     for inode, paths in journal.segments(directory).items():
-        is_whole = False
+        is_whole, is_barred = False, facts.get(bool, "barred file", inode)
         with ignoring(*(Code.ERRNO,) if on_loss else (errno.ENOENT, errno.ESTALE, errno.EPERM)):
-            file = await client.open_file(inode, ROOT, write=True)
-            try:
-                writes = (write for path in paths for write in journal.writes_in(path))
-                is_whole = await _write_again(client, file, writes, facts)
-            finally:
-                await file.close()
+            is_whole = not is_barred and await _replay_file(client, inode, paths, facts)
         if not is_whole:
-            await _rescue(client, directory, inode, paths, CHANGED)
+            await _rescue(client, directory, inode, paths, LOCK_LOST if is_barred else CHANGED)
             lost.add(inode)
             if on_loss:
                 on_loss(inode)
@@ -150,6 +175,15 @@ async def replay(
         for kind in ("valid", "shifted"):
             facts.put((kind, inode), None)
     return lost
+
+
+async def _replay_file(client: Client, inode: int, paths: list[Path], facts: Facts) -> bool:
+    file = await client.open_file(inode, ROOT, write=True)
+    try:
+        writes = (write for path in paths for write in journal.writes_in(path))
+        return await _write_again(client, file, writes, facts)
+    finally:
+        await file.close()
 
 
 async def _write_again(

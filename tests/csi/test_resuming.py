@@ -15,6 +15,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
+from typing import BinaryIO
 
 import pytest
 
@@ -205,30 +206,43 @@ def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) 
     while_working(driver, "kills", *[kill] * 10, replacing(driver, "mounts", signal.SIGKILL))
 
 
+def opened_by(uid: int, path: Path) -> BinaryIO:
+    path.touch()
+    path.chmod(0o666)
+    with opened(path.parent, os.O_RDONLY) as folder:
+        os.seteuid(uid)
+        try:
+            return os.fdopen(os.open(path.name, os.O_WRONLY, dir_fd=folder), "wb", 0)
+        finally:
+            os.seteuid(0)
+
+
 def test_what_others_have_changed_meanwhile_stays_and_is_reported(driver: Driver) -> None:
-    volume = driver.publish(id := driver.create("conflict"))
-    files = [
-        (volume / name).open(mode, 0) for name, mode in (("a", "wb"), ("log", "ab"), ("l", "wb"))
-    ]
-    fcntl.flock(files[2], fcntl.LOCK_EX)
+    """Ann loses a lock, so her file is saved aside though nobody has touched it (J12)."""
+    volume, data = driver.publish(id := driver.create("conflict")), b"x" * 100_000
+    changed, log = (volume / "changed").open("wb", 0), (volume / "log").open("ab", 0)
+    lock, guarded = (opened_by(1001, volume / name) for name in ("lock", "guarded"))
+    fcntl.flock(lock, fcntl.LOCK_EX)
     with stopped(driver, "chunkserver"):
-        for file in files[:2]:
-            file.write(b"x" * 100_000)
+        for file in (changed, log, guarded):
+            file.write(data)
         driver.stop("mounts", signal.SIGKILL)
-    for name in ("a", "log", "l"):
+    for name in ("changed", "log", "lock"):
         with (outside(driver, id) / name).open("ab") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             file.write(b"theirs")
     driver.start("mounts")
-    files[1].write(b"!")
-    files[1].close()
-    for file in (files[0], files[2]):
+    log.write(b"!")
+    log.close()
+    for file in (changed, lock, guarded):
         with pytest.raises(OSError, match="Input/output"):
             file.write(b"!")
         with pytest.raises(OSError, match="Input/output"):
             file.close()
-    assert (volume / "a").read_bytes() == b"theirs"
-    assert (volume / "log").read_bytes() == b"theirs" + b"x" * 100_000 + b"!"
+    assert (volume / "changed").read_bytes() == b"theirs"
+    assert (volume / "log").read_bytes() == b"theirs" + data + b"!"
+    assert (volume / "guarded").read_bytes() == b""
+    assert [one.read_bytes() for one in volume.glob("dfs-unsaved-*/guarded")] == [data]
     driver.unpublish(id)
 
 

@@ -75,6 +75,7 @@ class Recovery:
         self._client, self._shared = client, client.shared
         self.rescuer = client  # a router, if the mount has one
         self.objection: Callable[[Client], Awaitable[str]] | None = None  # see `Replays`
+        self.top = 0  # likewise
         self._case: _Case | None = None
         self._rescuing = Lock()
         self._unsaved = 0  # entries that wait for their rescue
@@ -403,7 +404,7 @@ class Recovery:
     async def _rescue(self, unapplied: list[Unapplied], circumstances: Circumstances) -> None:
         shared = self._shared
         async with self._rescuing:
-            rescue = Rescue(self.rescuer, self._host, circumstances)
+            rescue = Rescue(self.rescuer, self._host, circumstances, self.top)
             await rescue.run(unapplied)
             self._unsaved -= len(unapplied)
             self._has_lost |= rescue.lost > 0

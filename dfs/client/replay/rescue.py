@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from itertools import count, pairwise
+from itertools import count, pairwise, takewhile
 from typing import Any
 
 from msgspec.structs import replace
@@ -75,7 +75,8 @@ class _Folder:
 class Rescue:
     """The rescue of one replay's entries. `paths` are the folders that it has made."""
 
-    def __init__(self, client: Client, host: str, known: Circumstances) -> None:
+    def __init__(self, client: Client, host: str, known: Circumstances, top: int = 0) -> None:
+        self._top = top or client.root_inode  # of what the mount shows
         self._client, self._known, self._host = client, known, host
         now = datetime.fromtimestamp(client.now_ns() // 10**9, UTC)
         self._name = f"{PREFIX}{re.sub(r'[^\w.-]', '_', host)[:64]}-{now:%Y%m%dT%H%M%SZ}".encode()
@@ -343,17 +344,16 @@ class Rescue:
     async def _new_folder(self, directory: int, caller: Credentials) -> _Folder:
         """If the writer may make no directory anywhere, root makes it at the top."""
         own = await self._attributes(directory)
-        places = await self._from_own_top(await self._upwards(directory), caller)
-        for parent, maker in (*((up, caller) for up in places), (0, ROOT)):
-            parent = parent or self._client.root_inode
+        below = takewhile(lambda up: up != self._top, await self._upwards(directory))
+        places = await self._from_own_top([*below, self._top], caller)
+        root = self._client.root_inode  # a volume may be gone
+        for parent, maker in (*((up, caller) for up in places), (self._top, ROOT), (root, ROOT)):
             if (caller.uid, parent) in self._folders:
                 return self._folders[caller.uid, parent]
             try:
                 made, name = await self._make(ops.MakeDirectory(parent, self._name, 0o700, maker))
             except Failure as failure:
-                if (
-                    maker is ROOT and parent == self._client.root_inode
-                ) or failure.code is not Code.ERRNO:
+                if (maker is ROOT and parent == root) or failure.code is not Code.ERRNO:
                     raise
                 continue
             assert isinstance(made, Attributes)
