@@ -318,7 +318,8 @@ class FsInfo(Message, tag=88):
     """Space as users see it, in bytes of files: the raw space divided by the number of replicas.
 
     `available_bytes`: how much can be written before any limit is reached. `inodes_free`: how many
-    more files can be created; -1: only space limits them.
+    more files can be created; -1: only space limits them. `trash_bytes`: how much more than
+    the available bytes can be written, since the trash gives way.
     """
 
     total_bytes: int
@@ -326,6 +327,7 @@ class FsInfo(Message, tag=88):
     inodes_used: int
     available_bytes: int
     inodes_free: int = -1
+    trash_bytes: int = 0
 
 
 class TakeChunks(Message, tag=71):

@@ -244,6 +244,7 @@ class VolumeAccess:
         quota = quota_use.find(self._shared.tables, scope.volume)
         if quota is not None and found.inodes_free < 0:
             found = replace(found, inodes_used=quota.files_used)
+        found = replace(found, trash_bytes=0)  # most of it is not this volume's
         return replace(found, available_bytes=0) if self.space.why_blocked(scope.volume) else found
 
     async def _report_access(self, scope: Scope, handler: Handler, request: Request) -> Any:

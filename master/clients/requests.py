@@ -45,7 +45,7 @@ from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
-from master.state import audit, queries, quota_use, shards, snapshots, trash
+from master.state import audit, queries, quota_use, shards, snapshots, trash, trash_usage
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.erasure import records as erasures
 from master.state.level import level_of
@@ -56,6 +56,7 @@ log = logging.getLogger(__name__)
 SESSION_ID_BYTES = 8
 # A credit is renewed each second, reports are some seconds old, and a small write may fill a block.
 CREDIT_DIVISOR = 4
+_AWAITED_S = 10.0  # for so long `statvfs` waits for dead servers, rather than show no disks
 _SPARE_S = 0.5  # for which the sum of the free space is used
 
 
@@ -270,12 +271,20 @@ class Clients:
 
     def _stat_fs(self, request: Request) -> FsInfo:
         message: StatFs = request.message
-        if self._chunkservers.gathering():
-            raise Failure(Code.OVERLOADED, "the new leader waits for its chunkservers")
         total, free = self._chunkservers.space()
-        whole = FsInfo(total, free, queries.counts(self._tables).inodes, free)
+        if self._chunkservers.gathering() or (not total and self._awaits_servers()):
+            raise Failure(Code.OVERLOADED, "the leader waits for its chunkservers")
+        shares = trash_usage.shares(self._tables, trash_usage.Load.CHUNKS)
+        in_trash = min(total - free, sum(share.load_bytes for _, share in shares))
+        whole = FsInfo(total, free, queries.counts(self._tables).inodes, free, trash_bytes=in_trash)
         inode = namespace.find_inode(self._tables, message.inode)
         return whole if inode is None else quota_use.within(self._tables, inode.quota, whole)
+
+    def _awaits_servers(self) -> bool:
+        """Whether a server is missing that may still be looking for the leader."""
+        servers = self._chunkservers
+        away = (id for id, _, _ in queries.servers(self._tables) if servers.find(id) is None)
+        return any(servers.dead_for_s(id) < _AWAITED_S for id in away)
 
     def _now(self) -> float:
         return self._leases.lease_clock.now()

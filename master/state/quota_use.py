@@ -101,9 +101,9 @@ def within(tables: Tables, directory: int, whole: FsInfo) -> FsInfo:
     if tightest is not None:
         free = max(0, tightest.bytes_max - tightest.bytes_used)
         available = min(free, whole.available_bytes)
-        whole = replace(
-            whole, total_bytes=tightest.bytes_max, free_bytes=free, available_bytes=available
-        )
+        whole = replace(whole, total_bytes=tightest.bytes_max, free_bytes=free)
+        in_trash = min(whole.trash_bytes, free - available)
+        whole = replace(whole, available_bytes=available, trash_bytes=in_trash)
     if fewest is not None:
         free = max(0, fewest.files_max - fewest.files_used)
         whole = replace(whole, inodes_used=fewest.files_used, inodes_free=free)

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from pathlib import Path
 from typing import Any
 
 import trio
 
+from dfs.config import ChunkserverLimits
 from dfs.gateway.web import uploads
 from dfs.gateway.web.gateway import Gateway
 from dfs.http.connection import Request
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes, SetQuota
+from dfs.messages.operations import SetAttributes, SetQuota, Unlink
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import id_at, names_in, refusal
 from tests.support.web_uploads import INITIATE, Stalling, begin, new
 
@@ -113,6 +116,21 @@ def test_a_request_that_is_late_or_dies_leaves_the_file_whole(
         await ann.good("POST", f"{upload}/complete")
         assert (await ann.ask("GET", "content/ann/a")).data == LAST
         assert await names_in(site, home) == [b"a", b"late"]
+
+    on_site(tmp_path, work)
+
+
+def test_an_upload_may_need_the_space_of_the_trash(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, folder = await site.user(ANN), await site.folder(ANN, "/ann/large")
+        await ann.good("PUT", "content/ann/large/old", os.urandom(1 << 20))
+        await advance_wall_time(site.scene.clock, 60)  # younger files are not kept
+        await site.mount.perform(Unlink(int(folder), b"old", ROOT))
+        for disk in map(site.scene.world.disk, site.scene.servers):
+            disk.capacity_bytes -= disk.free_bytes() - ChunkserverLimits().reserve_bytes
+        await site.scene.clock.sleep(3)
+        await begin(ann, folder, 1 << 20)
+        assert await refusal(ann, "POST", INITIATE, new(folder, 2 << 20)) == "507 quota"
 
     on_site(tmp_path, work)
 

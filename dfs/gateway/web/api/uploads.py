@@ -109,7 +109,8 @@ async def require_space(call: Call, upload: Upload) -> None:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
     space = await call.parts.client.stat_fs(upload.folder)
-    if upload.size_bytes > space.available_bytes:
+    is_too_large = upload.size_bytes > space.available_bytes + space.trash_bytes
+    if is_too_large and (await call.parts.client.stat_fs()).total_bytes:  # else servers are down
         raise os_failure(errno.ENOSPC)
 
 
