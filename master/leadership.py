@@ -197,7 +197,7 @@ class Leadership:
             retention=self.usage.retention,
             want_names=self._names.want,
         )
-        self._connect_space_guard()
+        self._connect_space()
         self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
@@ -220,9 +220,11 @@ class Leadership:
         )
         check_connected(self)
 
-    def _connect_space_guard(self) -> None:
+    def _connect_space(self) -> None:
         self.access.space.thins_snapshots = self.snapshots.thins
         self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
+        self.trash.limits.releases_chunks = self.reaper.releases_chunks
+        self.trash.limits.deletions_free_space_on = self.deletions.free_space_on
 
     def _needs_nameless_files(self) -> bool:
         """Whether those of silent mounts have to be freed: for space, or for an erasure (J2)."""
@@ -258,7 +260,7 @@ class Leadership:
         self.maintenance.durability.coded_packs = packs.upkeep.coded_packs
         packs.on_defined = self.idleness.read_classes
         packs.erasure.freeze = self.snapshots.freeze
-        packs.until_reaped = limits.until_reaped = self.reaper.until_reaped
+        packs.until_reaped = self.reaper.until_reaped
         self.snapshots.on_frozen = self._note_snapshot
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes

@@ -19,6 +19,7 @@ complete walk without due notes, it pauses until the oldest one is due.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
 
@@ -38,6 +39,9 @@ NS = 1_000_000_000
 KEPT_AGAIN_S = 30.0  # seconds until a server is asked again to delete a replica that it has kept
 ANY_VERSION = (1 << 63) - 1  # for a chunk that no longer exists
 AHEAD_MAX = 4096  # notes from the future that are remembered; others wait until some expire
+DELETED_S = 15.0  # at most, until deleted replicas show as free space, after their grace
+REPORTED_BEATS = 2  # heartbeats until a server has reported the space of deleted replicas
+NOTES_SEEN = 1024  # to find out whether space is on its way
 
 
 @dataclass(slots=True)
@@ -66,11 +70,29 @@ class Deletions:
         # (server, handle) of a note from the future -> boottime when it was first seen.
         self._ahead: dict[tuple[int, int], float] = {}
         self._wall_of_boot_ns = self._offset_ns()
+        self._deleted_at: dict[int, float] = {}  # by server; boottime
 
     @property
     def waiting(self) -> int:
         """The number of replicas to be deleted, from the last complete walks."""
         return sum(max(walk.counted, walk.seen) for walk in self._walks.values())
+
+    def free_space_on(self, servers: Sequence[LiveServer]) -> bool:
+        """Whether one of these is about to report the space of deleted replicas, or may be.
+
+        Replicas that stay for repair do not count, nor do those that are long overdue.
+        """
+        since = self._env.clock.boottime() - REPORTED_BEATS * self._limits.heartbeat_s
+        if any(self._deleted_at.get(live.id, -inf) > since for live in servers):
+            return True
+        now_ns, left = self._now_ns(), NOTES_SEEN
+        overdue_ns = (self._limits.deletion_grace_s + DELETED_S) * NS
+        for live in servers:
+            for handle, noted_ns in queries.deletions(self._tables, live.id, left):
+                is_recent, left = now_ns - noted_ns < overdue_ns, left - 1
+                if not left or (is_recent and not self._is_held(live.id, handle)):
+                    return True
+        return False
 
     async def run(self) -> None:
         """Delete replicas regularly, until cancelled. A busy server delays no other."""
@@ -138,6 +160,7 @@ class Deletions:
         walk.seen += len(kept)
         walk.kept += len(kept)
         if gone := tuple(handle for handle in due if handle not in kept):
+            self._deleted_at[server] = self._env.clock.boottime()
             await self._raft.propose(ForgetDeletions(server, gone))
             for handle in gone:
                 self._ahead.pop((server, handle), None)
@@ -155,10 +178,7 @@ class Deletions:
             self._forget_taken_back(grace_s)
         due = []
         for handle, noted_ns in page:
-            is_held = self._notes.is_copying(server, handle) or leftovers.is_held(
-                self._tables, handle
-            )
-            if is_held or self._may_join_again(handle):
+            if self._is_held(server, handle):
                 walk.seen += 1
             elif self._is_over(server, handle, noted_ns, grace_s):
                 due.append(handle)
@@ -166,6 +186,11 @@ class Deletions:
                 walk.seen += 1
                 walk.oldest_ns = min(walk.oldest_ns or noted_ns, noted_ns)
         return tuple(due)
+
+    def _is_held(self, server: int, handle: int) -> bool:
+        if self._notes.is_copying(server, handle) or leftovers.is_held(self._tables, handle):
+            return True
+        return self._may_join_again(handle)
 
     def _is_over(self, server: int, handle: int, noted_ns: int, grace_s: float) -> bool:
         now, place, now_ns = self._env.clock.boottime(), (server, handle), self._now_ns()

@@ -12,12 +12,14 @@ more.
 from __future__ import annotations
 
 import logging
+import struct
 from collections.abc import Iterable
 from itertools import islice
 
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.namespace.queries import find_inode
 from master.access.removed_files import RemovedFiles
 from master.clients._abandoned_quotas import AbandonedQuotas
 from master.clients.remains import RemainsKeeper
@@ -40,6 +42,7 @@ WATCHED_BATCHES = 8
 # --repair`).
 UNREADABLE_RETRY_S = 600.0
 AWAITED_S = 30.0  # for so long `until_reaped` waits without progress
+CLOSED_WITHIN_NS = 2 * 10**9  # a removed file counts as open until its data is written out
 
 
 class Reaper:
@@ -66,6 +69,22 @@ class Reaper:
     def is_reaping(self, inode: int) -> bool:
         """Whether the inode is being removed, and must not be opened any more."""
         return inode in self._reaping and not is_named(self._tables, inode)  # again, at a mirror
+
+    def releases_chunks(self) -> bool:
+        """Whether files with chunks are about to be freed, or may be."""
+        limit, now_ns = self._limits.reap_batch, self._raft.clock.now_ns()
+        closed, still_open = self._orphans(limit)
+        try:
+            rows = (find_inode(self._tables, number) for number in closed)
+            if len(closed) == limit or any(row and row.extents for row in rows):
+                return True
+            rows = (find_inode(self._tables, number) for number in still_open[-limit:])
+            return any(
+                row and row.extents and abs(now_ns - row.ctime_ns) < CLOSED_WITHIN_NS
+                for row in rows
+            )
+        except Failure, struct.error:  # `_leave_unreadable` takes that orphan out
+            return True
 
     async def until_reaped(self) -> None:
         """Wait until the orphans that are closed now are gone, or until that stalls."""

@@ -16,8 +16,9 @@ rise by that much when their guard asks for room, and eviction then begins at on
 
 Among names, those go first that would have ended next, of the user who has most. The credentials of
 a volume count as one user, whose newest records go first. Every eviction is logged, and recorded
-for `dfs status`. While history can free space, a full cluster is only busy: clients are asked to
-wait (OVERLOADED) and get no ENOSPC. Only for such a writer do a mirror's marks go (`shortage`).
+for `dfs status`. While history can free space, or the space of removed data is on its way, a full
+cluster is only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC. Only for such a
+writer do a mirror's marks go (`shortage`).
 """
 
 from __future__ import annotations
@@ -42,8 +43,8 @@ from dfs.messages.trash import Eviction
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, key2, range_of
 from dfs.namespace.tables import EXTENTS
-from master.chunks.deletions import grace_s_of
-from master.chunks.servers import Chunkservers
+from master.chunks.deletions import DELETED_S, grace_s_of
+from master.chunks.servers import Chunkservers, LiveServer
 from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.history._trash_by_age import TrashByAge
@@ -71,8 +72,7 @@ AT_ONCE = 256  # names that are purged together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
 SHORT_S = 60.0  # seconds for which space has to be low, unless a writer waits
-DELETED_S = 15.0  # until deleted replicas show as free space, after their grace
-_REPORTED_BEATS = 2  # heartbeats until a server has reported the space of deleted replicas
+_BEGUN_S = 1.0  # an eviction may be noted so long before it is committed
 
 
 class Measure(NamedTuple):
@@ -129,7 +129,8 @@ class TrashLimits:
         self.evict_snapshot: Callable[[snapshots.Record, Eviction], Awaitable[int]] = required(
             _evict_nothing
         )
-        self.until_reaped: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
+        self.releases_chunks: Callable[[], bool] = required(bool)  # of removed files
+        self.deletions_free_space_on: Callable[[Sequence[LiveServer]], bool] = required(bool)
         self.freeable_bytes: Callable[[], int] = required(int)  # by the compaction of packs
         # Whether the dead bytes of packs have not been counted since that time.
         self.are_packs_uncounted: Callable[[float], bool] = required(lambda _: False)
@@ -153,15 +154,30 @@ class TrashLimits:
         disks. While volumes write on, the writer may be a credential, which must not widen the
         eviction.
         """
+        alive = self._chunkservers.alive()
+        low = [live for live in alive if live.free_bytes < FREE_LEAST * live.total_bytes]
+        return self._evicts_for_writer() or self._is_on_its_way(low)
+
+    def _evicts_for_writer(self) -> bool:
+        """The job is woken for each step, since the writer does not wait for long (J18)."""
         if not self._is_low():
             return self._now() < self._space_until
         if self._is_room_promised:
             return True
+        if self._note_shown() or not self._is_asked():
+            self.job.wake()
         self._asked_at = self._now()
         if self._awaits_packs() or self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
             self._space_until = self._shown_at()
         has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
         return has_chunks or self._now() < self._space_until
+
+    def _is_on_its_way(self, servers: Sequence[LiveServer]) -> bool:
+        """Whether data is gone whose space these servers do not report yet."""
+        is_sweeping = next(snapshots.deleting(self._tables), 0) > 0
+        return bool(servers) and (
+            is_sweeping or self.releases_chunks() or self.deletions_free_space_on(servers)
+        )
 
     def frees_space_for_volumes(self, is_wanted: bool) -> bool:
         """Note whether volumes need room, until the next call. Returns whether they will get it."""
@@ -291,7 +307,7 @@ class TrashLimits:
         self._are_names_spent = forgotten < self._names_wanted and not is_first
 
     async def _relieve_chunkservers(self) -> None:
-        await self._note_deleted()
+        self._note_shown()
         began, need = self._now(), self._missing_bytes()
         if need <= 0:
             # Volumes stay blocked until the space shows, or an eviction succeeds.
@@ -358,14 +374,16 @@ class TrashLimits:
     def _coming_bytes(self) -> float:
         return max(self.pending_bytes(), self.freeable_bytes())
 
-    async def _note_deleted(self) -> None:
-        """Once all replicas are deleted, their space must not count a second time for long."""
-        if not self.pending_bytes():
-            return
-        await self.until_reaped()
-        if not any(queries.deletions(self._tables, s.id, 1) for s in self._chunkservers.alive()):
-            shown_at = self._now() + _REPORTED_BEATS * self._limits.heartbeat_s
-            self._pending = [one._replace(until=min(one.until, shown_at)) for one in self._pending]
+    def _note_shown(self) -> bool:
+        """End the wait for the last evictions if their space has shown. Returns whether it has."""
+        now = self._now()
+        is_awaited = self.pending_bytes() or now < self._paused_until
+        if not is_awaited or now < self._evicted_at + _BEGUN_S or self._awaits_packs():
+            return False
+        if self._is_on_its_way(self._chunkservers.alive()):
+            return False
+        self._pending, self._paused_until, self._space_until = [], now, now
+        return True
 
     def _is_asked(self) -> bool:
         return self._now() < self._asked_at + 2 * LOOK_S

@@ -276,6 +276,7 @@ class Source:
                 log.warning(text, self._env.name, reason.text)
                 self._snapshots.note_evicted()
             await self.drop_marks()
+            self._snapshots.wake()
             self._snapshots.on_change()  # a new dump names none of their chunks
 
 

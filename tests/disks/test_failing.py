@@ -121,7 +121,7 @@ def test_new_files_go_to_the_disks_that_work(rig: Rig) -> None:
         assert rig.read(f"new-{number}") == NEW
 
 
-@pytest.mark.parametrize("error", always(("write EIO", "write ENOSPC", "sync EIO"), "sync EIO"))
+@pytest.mark.parametrize("error", always(("write EIO", "sync EIO"), "sync EIO"))
 def test_an_error_of_all_disks_reaches_the_application(impatient: Rig, error: str) -> None:
     call, reason = error.split()
     impatient.write(DATA)
@@ -144,6 +144,29 @@ def test_an_error_of_all_disks_reaches_the_application(impatient: Rig, error: st
         assert found[at : at + 4096] in (old, new), f"the block at {at}"
     impatient.write(NEW)
     assert impatient.read() == NEW
+
+
+@pytest.mark.long(covered_by="replay/test_replay.py")
+def test_accepted_data_waits_while_all_disks_refuse_it_for_lack_of_space(impatient: Rig) -> None:
+    impatient.write(DATA)
+    impatient.fail(impatient.copies(), "write", errno.ENOSPC)
+    accepted = bytearray(NEW)
+
+    def is_refused() -> bool:
+        try:
+            accepted.extend(b"!" * file.write(b"!"))
+        except OSError as error:
+            return error.errno == errno.ENOSPC
+        return False
+
+    with impatient.path.open("ab", 0) as file:
+        try:
+            file.write(NEW)  # the disks report free space, so the mount has credit
+            until(is_refused)
+        finally:
+            impatient.mend()
+        os.fsync(file.fileno())
+    assert impatient.read() == DATA + accepted
 
 
 @pytest.mark.long(

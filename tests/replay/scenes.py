@@ -23,6 +23,7 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
 from dfs.messages.sessions import DropSession
+from dfs.messages.trash import SetKeep
 from master.state import remains
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
@@ -626,6 +627,59 @@ async def accepted_data_waits_for_space(s):
     await s.expect({b"file": LARGE})
 
 
+async def _fill_with(s, name):
+    """Return the inode of a closed file that has the last free space, and that no trash keeps."""
+    await s.bob.cluster_call(SetKeep(s.top, 0, ROOT))
+    await (file := await s.file(name, LARGE * 8)).close()
+    s.fill_disks()
+    await s.clock.sleep(3.0)
+    return file.inode
+
+
+@scene()
+async def a_writer_gets_the_space_of_a_file_that_was_just_removed(s):
+    file = await s.file(b"file")
+    await _fill_with(s, b"old")
+    await s.ann.perform(ops.Unlink(s.top, b"old", ANN))
+    await file.write(0, LARGE)
+    await s.ann.sync_all()
+    await s.expect({b"file": LARGE})
+
+
+@scene()
+async def a_writer_gets_the_space_of_a_file_that_was_just_emptied(s):
+    file = await s.ann.open_file(await _fill_with(s, b"file"), ANN, write=True)
+    await s.ann.set_attributes(ops.SetAttributes(file.inode, ANN, size_bytes=0))
+    await file.write(0, OTHER)
+    await s.ann.sync_all()
+    await s.expect({b"file": OTHER})
+
+
+@scene()
+async def a_file_whose_data_waits_takes_writes_right_after_a_removal(s):
+    await s.bob.cluster_call(SetKeep(s.top, 0, ROOT))
+    await (await s.file(b"old", LARGE * 8)).close()
+    file = await s.file(b"file")
+    s.fill_disks()
+    await file.write(0, LARGE)
+    await s.clock.sleep(10.0)
+    await s.ann.perform(ops.Unlink(s.top, b"old", ANN))
+    await file.append(b"more")
+    await s.ann.sync_all()
+    await s.expect({b"file": LARGE + b"more"})
+
+
+@scene()
+async def a_removed_file_that_stays_open_delays_no_refusal(s):
+    file = await s.file(b"file")
+    await s.ann.open_file(await _fill_with(s, b"old"), ANN, write=False)
+    await s.ann.perform(ops.Unlink(s.top, b"old", ANN))
+    began = s.clock.monotonic()
+    with failing(errno.ENOSPC):
+        await file.write(0, LARGE)
+    assert s.clock.monotonic() - began < 5.0
+
+
 @scene()
 async def a_writer_waits_only_so_long_for_the_trash(s):
     file = await s.file(b"file")
@@ -636,6 +690,32 @@ async def a_writer_waits_only_so_long_for_the_trash(s):
     with failing(errno.ENOSPC):
         await file.write(0, LARGE)
     assert 15.0 < s.clock.monotonic() - began < 30.0
+
+
+@scene()
+async def a_writer_does_not_crawl_along_on_what_others_remove(s):
+    file = await s.file(b"file")
+    s.fill_disks()
+    s.cluster.leadership().chunkservers.frees_space = lambda: True
+    await s.clock.sleep(3.0)
+
+    async def remove():
+        for _ in range(8):
+            await s.clock.sleep(7.0)
+            s.fill_disks(2 << 20)
+
+    async def write():
+        for _ in range(100):
+            await file.append(LARGE)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(remove)
+        began = s.clock.monotonic()
+        with failing(errno.ENOSPC):
+            await write()
+        assert await file.read(0, len(LARGE)) == LARGE
+        assert s.clock.monotonic() - began < 30.0
+        nursery.cancel_scope.cancel()
 
 
 @scene()
@@ -668,7 +748,7 @@ async def a_new_leader_does_not_call_the_cluster_full(s):
 
         async def resume():
             await s.cluster.until_leader()
-            await s.clock.sleep(1.5)
+            await s.clock.sleep(8.0)  # as when they wait for a leader that hangs
             for server in s.cluster.storing:
                 s.world.resume(server)
 

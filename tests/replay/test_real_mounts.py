@@ -1,7 +1,6 @@
 """Real mounts that are paused, or that fill their cluster."""
 
 import fcntl
-import hashlib
 import mmap
 import os
 import random
@@ -22,7 +21,8 @@ from tests.waiting import until
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
-WRITE = "import sys; open(sys.argv[2], 'wb').write(open(sys.argv[1], 'rb').read())"
+# Python ignores an error of a buffered write unless the program closes the file.
+WRITE = "import sys\nwith open(sys.argv[2], 'wb') as to: to.write(open(sys.argv[1], 'rb').read())"
 
 
 @pytest.fixture
@@ -168,7 +168,7 @@ def small_disks(cluster):
 
 
 def store_until_refused(local, place, dice):
-    """Return the digests of the files whose programs have exited with 0."""
+    """Return the contents of the files whose programs have exited with 0."""
     stored = {}
     for number in range(1000):
         data, name = dice.randbytes(dice.choice((20_000, 300_000, 3_000_000))), f"file-{number}"
@@ -187,28 +187,36 @@ def store_until_refused(local, place, dice):
         if done.returncode:
             assert "No space left" in done.stderr or "Wrote only" in done.stderr, done.stderr
             return stored, time.monotonic() - began
-        stored[name] = hashlib.sha256(data).digest()
+        stored[name] = data
     raise AssertionError("the cluster does not fill up")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting small file systems needs root")
 @pytest.mark.parametrize(
     ("count", "times"),
-    [(2, 1), pytest.param(4, 100, marks=[pytest.mark.long, pytest.mark.timeout(3600)])],
+    [(2, 1), pytest.param(4, 100, marks=[pytest.mark.long, pytest.mark.timeout(7200)])],
 )
 @pytest.mark.usefixtures("small_disks")
 def test_a_program_that_succeeds_on_a_filling_cluster_leaves_a_whole_file(
     cluster, tmp_path, count, times
 ):
+    """Each fill begins right after a removal: into the trash after odd turns, and else past it."""
     mounts = mounted(cluster, count)
+    for folder in (folders := ("unkept", "kept")):
+        (mounts[0] / folder).mkdir()
+    config = cluster.root / "client.toml"
+    assert not cluster.dfs("--config", config, "trash", "keep", "/unkept", "--days", 0).returncode
 
     def work(number, turn):
         (local := tmp_path / f"local-{number}").mkdir(exist_ok=True)
-        (place := mounts[number] / f"{turn}-{number}").mkdir()
+        path = f"{folders[turn % 2]}/{turn}-{number}"
+        (place := mounts[number] / path).mkdir()
         stored, refused_s = store_until_refused(local, place, random.Random(f"{turn} {number}"))
-        for name, digest in stored.items():
-            data = (mounts[number - 1] / place.name / name).read_bytes()
-            assert hashlib.sha256(data).digest() == digest, f"{place / name} has {len(data)} bytes"
+        for name, written in stored.items():
+            data = (mounts[number - 1] / path / name).read_bytes()
+            pages = range(0, max(len(data), len(written)), 4096)
+            wrong = [at for at in pages if data[at : at + 4096] != written[at : at + 4096]]
+            assert not wrong, f"{place / name}: {len(data)} bytes, wrong {wrong[0]} to {wrong[-1]}"
         return place, len(stored), round(refused_s, 1)
 
     with ThreadPoolExecutor(count) as pool:

@@ -32,7 +32,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 
@@ -70,6 +70,7 @@ STALE_AGAIN = 0.125  # of the timeout, for versions after the first that does no
 REPAIR_AGAIN_S = 1.0  # in a long outage, for each chunk
 KEPT_WHEN_FULL = 2  # replicas that must remain when one leaves for lack of space
 
+SHORTAGE_GAP_S = 6.0  # a lack of space is over once no attempt has met it for so long
 _LINK_FAILED = (*SILENT, Code.DISK, Code.UNAUTHENTICATED)
 _NOT_NOW = (Code.UNAVAILABLE, Code.OVERLOADED)
 _SERVER_DOWN = (Code.CHAIN_BROKEN, Code.UNAUTHENTICATED)  # though not `retryable`
@@ -79,6 +80,14 @@ Send = Callable[[ChunkLocation], Awaitable[None]]
 
 async def _nothing(_: ChunkLocation) -> None:
     return None
+
+
+class _Shortage(NamedTuple):
+    """The latest wait for space."""
+
+    chunk: int  # its index
+    since: float
+    seen_at: float
 
 
 @dataclass(slots=True, eq=False)
@@ -134,6 +143,7 @@ class ChunkWriter:
         self._attempts: dict[trio.CancelScope, ChunkLocation] = {}
         self._changing = Counter[int]()  # by chunk: the changes in progress
         self._hopeless: dict[int, float] = {}  # by chunk: until when the masters cannot help
+        self._shortage: _Shortage | None = None
 
     @cached_property
     def _first_writes(self) -> FirstWrites:
@@ -458,7 +468,8 @@ class ChunkWriter:
         except Failure as last:
             is_full = last is failure and last.errno == errno.ENOSPC
             if is_full or last.detail == FREEING:
-                request.full_since = min(request.full_since, failed_at)
+                since = self._note_shortage(request.index, failed_at)
+                request.full_since = min(request.full_since, since)
                 is_late = clock.monotonic() > request.full_since + FREEING_S
                 # After a long wait for the masters' answer, the refusal is out of date.
                 may_pass = not is_full or clock.monotonic() > failed_at + FULL_FOR_S
@@ -466,6 +477,7 @@ class ChunkWriter:
             else:
                 goes_on = self._keeps_waiting(last, request)
             if not goes_on:
+                self._shortage = None
                 if location is not None and request.changes:
                     await self._resync(location)
                 if last.detail == FREEING:
@@ -474,6 +486,16 @@ class ChunkWriter:
             repaired = False
         if not repaired:
             await request.backoff.wait()
+
+    def _note_shortage(self, index: int, now: float) -> float:
+        """Return since when the chunk's writes have been waiting for space, one after another.
+
+        They share one time limit (J18). Or a writer would live on what others remove, and crawl.
+        """
+        last = self._shortage
+        is_same = last is not None and last.chunk == index and now < last.seen_at + SHORTAGE_GAP_S
+        self._shortage = _Shortage(index, last.since if last and is_same else now, now)
+        return self._shortage.since
 
     def _keeps_waiting(
         self, failure: Failure, request: _Request, location: ChunkLocation | None = None

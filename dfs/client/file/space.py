@@ -7,6 +7,7 @@ as in the file's `DirtyBuffer`.
 from __future__ import annotations
 
 import errno
+import math
 from collections.abc import Awaitable, Callable
 
 from dfs.client.chunks.packet import Packet
@@ -34,6 +35,10 @@ class FileSpace:
         is_mount = self._shared.sessions.current.journal is not None
         return is_mount and failure.errno in (errno.ENOSPC, errno.EDQUOT)
 
+    def is_stuck_after(self, earlier: Failure | None) -> bool:
+        """Whether data waits, and has been refused again since that was the latest refusal."""
+        return bool(self.stuck) and self.refusal is not earlier
+
     async def write(
         self,
         write: Callable[..., Awaitable[ChunkLocation]],
@@ -49,13 +54,21 @@ class FileSpace:
     async def _try(
         self, write: Callable[..., Awaitable[ChunkLocation]], message: list[Packet]
     ) -> ChunkLocation | Failure:
-        try:
-            return await write(*message)
-        except Failure as failure:
-            if not self.is_lacking(failure):
-                raise
-            self.refusal = failure
-            return failure
+        """A prompt refusal does not count if the masters may not have known of a removal yet."""
+        clock, commits = self._shared.env.clock, self._shared.sessions.current.commits
+        doubted_until = clock.monotonic() + AGAIN_S if commits.uncommitted else -math.inf
+        while True:
+            try:
+                return await write(*message)
+            except Failure as failure:
+                if not self.is_lacking(failure):
+                    raise
+                if clock.monotonic() > doubted_until:
+                    self.refusal = failure
+                    return failure
+            doubted_until = -math.inf
+            with clock.move_on_after(AGAIN_S):
+                await commits.drained(math.inf)
 
     async def _wait(
         self,

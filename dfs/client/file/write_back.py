@@ -558,12 +558,12 @@ class WriteBack:
 
     async def _drain(self, *, unless_stuck: bool = False) -> None:
         """Return when everything written before is on its replicas, or has failed."""
-        mark = self._dirty.writes
+        mark, space, old = self._dirty.writes, self._space, self._space.refusal
         self._may_batch = False
         if self._is_batched:
             self._shared.write_batches.send_now()
         self.send_all()
-        while self._dirty.oldest() <= mark and not (unless_stuck and self._space.stuck):
+        while self._dirty.oldest() <= mark and not (unless_stuck and space.is_stuck_after(old)):
             await self._progress.wait()
 
     async def _sync_chunk(self, index: int) -> None:

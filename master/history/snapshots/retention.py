@@ -24,13 +24,12 @@ from dfs.errors import Failure
 from dfs.messages.trash import Eviction
 from master.history.snapshots import _holdings
 from master.history.snapshots._fallbacks import fallbacks
-from master.history.trash_limits import DELETED_S, TrashLimits
+from master.history.trash_limits import TrashLimits
 from master.shared import Shared
 from master.state import _occasions, past, snapshots
 from master.state.mirror import records as mirror
 from master.state.snapshots import Record
 
-FREED_S = DELETED_S
 PROTECTED_NS = 86_400 * 10**9
 OCCASIONS_NS = 7 * 86_400 * 10**9  # until an alert, or a snapshot with an occasion, expires
 LOOKS_AT = 4096  # old rows of a table, to see whether a snapshot frees chunks

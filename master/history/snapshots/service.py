@@ -449,7 +449,7 @@ class SnapshotService:
         return taken
 
     def wake(self) -> None:
-        """An alert was raised or dismissed."""
+        """An alert was raised or dismissed, or marks are to be swept."""
         self._changed.notify_all()
 
     async def _take_for_alerts(self) -> None:

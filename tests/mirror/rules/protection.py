@@ -14,7 +14,7 @@ from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_cache import KnownFile
 from dfs.config import ChunkserverLimits
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import Code, Failure
 from dfs.gateway.common import mirror as gateways
 from dfs.messages import operations as ops
 from dfs.messages.chunks import Clearing
@@ -179,8 +179,6 @@ async def m7_snapshots_go_early_and_marks_only_for_a_writer(sites: Sites) -> Non
         await sites.clock.sleep(4 * trash_limits.LOOK_S)
         assert sites.a.snapshot_names() == [fallback, marked]
         assert records.marks(sites.a.tables) == marks
-        with ignoring(Code.DISK):  # giving up both takes longer than one writer waits (J18)
-            await write(client, b"first", content(2, MIB // 2))
         await write(client, b"new", content(2, MIB // 2))
         assert not records.marks(sites.a.tables)
         assert sites.a.snapshot_names() == [fallback]
