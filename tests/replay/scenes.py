@@ -611,6 +611,19 @@ async def a_full_cluster_refuses_the_write_and_nothing_else(s):
 
 
 @scene()
+async def a_refusal_undoes_no_earlier_write_of_a_file_that_has_just_left_the_masters(s):
+    file = await s.file(b"file", b"small")
+    s.fill_disks(2 << 20)
+    await s.clock.sleep(3.0)
+    await file.append(LARGE)
+    s.fill_disks()
+    with failing(errno.ENOSPC):
+        await file.append(OTHER * 10)
+    await file.sync()
+    await s.expect({b"file": b"small" + LARGE})
+
+
+@scene()
 async def accepted_data_waits_for_space(s):
     await (await s.file(b"old", OTHER)).close()
     file = await s.file(b"file")

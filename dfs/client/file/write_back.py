@@ -216,6 +216,8 @@ class WriteBack:
 
         No other write may be put meanwhile.
         """
+        if self._moving is not None:  # a refusal would undo the move, and the writes since
+            await self._commit()
         old_end = max(self.end, self._locations.committed_bytes)
         self._space.is_refusable, self._space.refusal = True, None
         try:
