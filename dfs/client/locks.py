@@ -438,6 +438,9 @@ class FileLocking:
     def held(self, inode: int) -> Locks:
         return self._files[inode].held if inode in self._files else ()
 
+    def holds_any(self) -> bool:
+        return any(file.held for file in self._files.values())
+
     async def inherit(self, predecessor: int, locks: tuple[FileLocks, ...]) -> None:
         """Take over the locks of a dead client's session, before any other. Raises ENOLCK."""
 

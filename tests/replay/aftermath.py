@@ -5,6 +5,7 @@ from functools import partial
 
 import trio
 
+from dfs.client.masters.sessions import Sessions
 from dfs.client.replay.repetition import Repetition
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
@@ -12,7 +13,7 @@ from dfs.messages.common import ROOT
 from master.state import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
-from tests.replay.scenes import EXCLUSIVE, LARGE, append, failing, lock_and_leave, scene
+from tests.replay.scenes import EXCLUSIVE, LARGE, SHARED, append, failing, lock_and_leave, scene
 from tests.simulation.taps import Taps
 
 
@@ -94,6 +95,30 @@ async def a_program_that_has_lost_a_lock_changes_nothing_until_it_releases_it(s)
     s.ann.locking.drop(lock.inode, EXCLUSIVE.kind, EXCLUSIVE.owner)
     await append(s.ann, data.inode, b" ann", ANN)
     await s.expect({b"lock": b"", b"data": b"old ann"})
+
+
+@scene()
+async def a_holder_reads_nothing_of_the_next_one(s):
+    """The leader answers questions of a session that is over."""
+    file = await s.file(b"file", b"old")
+    await s.ann.locking.take(file.inode, SHARED, waits=True)
+    goes_on = trio.Event()
+
+    async def stand_still(original, sessions):
+        if sessions is s.ann.shared.sessions:
+            await goes_on.wait()
+        await original(sessions)
+
+    with Taps() as taps:
+        taps.around(Sessions, "_keep_alive", stand_still)
+        await s.clock.sleep(6.0)
+        s.cluster.leadership().leases.end_session(s.ann.session, is_silent=True)
+        await lock_and_leave(s.bob, file.inode, EXCLUSIVE)
+        await append(s.bob, file.inode, b" bob")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fails, file.read, 0, 100)
+            await s.clock.sleep(0.5)
+            goes_on.set()
 
 
 @scene()

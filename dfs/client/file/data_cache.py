@@ -138,9 +138,9 @@ class KnownFile:
 
     async def _ask(self, wanted: Wanted) -> Attributes:
         """Ask the masters for the row. They keep an open inode as long as this session lives."""
-        question = partial(queries.attributes, inode=self.inode)
+        shared, question = self._shared, partial(queries.attributes, inode=self.inode)
         try:
-            return await self._shared.rows.ask(question, wanted)
+            row = await shared.rows.ask(question, wanted)
         except Failure as failure:
             if failure.errno != errno.ENOENT:
                 raise
@@ -149,6 +149,12 @@ class KnownFile:
                 raise self._snapshot_is_gone() from failure
             text = f"inode {self.inode} is gone, and with it the session that had it open"
             raise Failure(Code.NO_SESSION, text, errno=errno.ESTALE) from failure
+        if shared.recovery and not shared.leases.valid() and shared.locking.holds_any():
+            # They also answer a session that is over, so this may be the next holder's work.
+            await shared.leases.until_valid()
+            self.must_not_be_lost()
+            return shared.leases.attributes(self.inode) or row
+        return row
 
     @property
     def clones(self) -> int:
