@@ -2,7 +2,8 @@
 
 A client verifies what it reads, and asks this server if that fails. It asks for the file again
 after each change of the chunk (`dfs.client.chunks.local_reads`). It reads only what is in the page
-cache, and asks this server to bring the rest there.
+cache, and asks this server to bring the rest there. For an encrypted replica it gets the key of
+that chunk alone, whose bytes it may read anyway. Credentials cannot ask.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 
 from chunkserver import chain
+from chunkserver.disk.encryption import replica_key
 from chunkserver.disk.format import DATA_OFFSET, TABLE_OFFSET
 from chunkserver.disk.store import ReplicaEntry, Store
 from dfs.errors import Code, Failure
@@ -32,20 +34,22 @@ class LocalReads:
         message: FindReplica = request.message
         if message.boot != self._boot:
             return ReplicaFile()
-        if self._readable(message).is_from_index:
+        replica = self._readable(message).replica
+        if replica is None:
             return self._file_after_opening(message)
-        return self._file(message)
+        return self._file(message, replica.key_digest)
 
     async def _file_after_opening(self, message: FindReplica) -> ReplicaFile:
-        """The client reads no header, so this server compares it with the index first."""
+        """The client reads no header, so this server checks it against the index first."""
         async with self._store.turns.enter(message.handle):
-            await self._store.run(self._readable(message), lambda _: None)
-        return self._file(message)
+            key_digest = await self._store.key_digest(self._readable(message))
+        return self._file(message, key_digest)
 
-    def _file(self, message: FindReplica) -> ReplicaFile:
+    def _file(self, message: FindReplica, key_digest: bytes) -> ReplicaFile:
         directory = self._readable(message).directory
         path = directory.replica_path(message.handle)
-        return ReplicaFile(directory.path, directory.identity, path, TABLE_OFFSET, DATA_OFFSET)
+        key = replica_key(directory.keys, key_digest, message.handle)
+        return ReplicaFile(directory.path, directory.identity, path, TABLE_OFFSET, DATA_OFFSET, key)
 
     async def _load(self, request: Request) -> Done:
         message: LoadBlocks = request.message

@@ -55,7 +55,7 @@ from chunkserver.disk import sectors
 from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk._subdirectories import Subdirectories
-from chunkserver.disk.encryption import Keys, no_keys, required_key
+from chunkserver.disk.encryption import Keys, no_keys, replica_key
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
@@ -394,8 +394,7 @@ class DataDir:
 
     def begin_replica(self, header: Header, new_file: Callable[[], File]) -> Replica:
         """Return a replica in a new file, to which nothing is written yet. Needs its key."""
-        if header.key_digest:
-            required_key(self.keys, header.key_digest)
+        replica_key(self.keys, header.key_digest, header.handle)
         about = self._about(self.replica_path(header.handle))
         replica = Replica.create(new_file(), header, about, boot=self._boot, keys=self.keys)
         return replica.reporting_to(self.failure)

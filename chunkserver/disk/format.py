@@ -52,6 +52,7 @@ import struct
 from msgspec import Struct
 
 from dfs.chunk.checksums import checksum
+from dfs.chunk.encrypted_file import PADDING_BYTES
 from dfs.chunk.segments import KEY_DIGEST_BYTES
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -69,7 +70,6 @@ TABLE_OFFSET = 4096
 ENTRY_BYTES = 8
 TABLE_BYTES = BLOCKS_PER_CHUNK * ENTRY_BYTES
 DATA_OFFSET = 65536
-PADDING_BYTES = 512  # at the end of an encrypted replica's file
 
 _BITMAP_BYTES = BLOCKS_PER_CHUNK // 8
 _FIELDS = struct.Struct(f">8sIIQQQQQ{_BITMAP_BYTES}sQ{_BITMAP_BYTES}s")

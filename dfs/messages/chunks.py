@@ -398,6 +398,7 @@ class ReplicaFile(Message, tag=134):
     path: str = ""
     table_offset: int = 0
     data_offset: int = 0
+    key: bytes = b""  # of an encrypted replica (`dfs.chunk.encrypted_file`); from level 22 on
 
 
 class LoadBlocks(Message, tag=135):

@@ -68,4 +68,4 @@ class LoopbackCluster(SimCluster):
 
     def _chunkserver_config(self, n: int) -> Chunkserver:
         directory = str(self.disk(f"chunkserver-{n}"))
-        return replace(super()._chunkserver_config(n), data_dirs=(directory,))
+        return replace(super()._chunkserver_config(n), keys_dir="", data_dirs=(directory,))

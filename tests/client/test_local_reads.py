@@ -11,15 +11,17 @@ import pytest
 import trio
 
 from chunkserver.disk.format import DATA_OFFSET
-from dfs.client import Client, OpenFile, open_client
+from dfs.client import Client, OpenFile, classes, open_client
 from dfs.client.chunks import local_reads
 from dfs.client.chunks.local_reads import FROM_LEVEL, READS_BEFORE
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FindReplica, LoadBlocks, ReadChunk
+from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.disk import RealFile
+from dfs.upgrade.levels import HIGHEST
 from tests.client.doors import Doors
 from tests.client.loopback import LoopbackCluster
 from tests.client.scene import Scene, create, pattern, play
@@ -90,6 +92,25 @@ def test_servers_are_asked_only_after_changes_for_what_is_on_this_machine(tmp_pa
         for _ in range(READS_BEFORE):
             assert await site.read() == (b"n" * 4096, 1)
         assert await site.read() == (b"n" * 4096, 0)
+
+    on_this_machine(tmp_path, work)
+
+
+def test_an_encrypted_replica_is_read_here_with_its_own_key(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        site.client.shared.sessions.level = HIGHEST
+        (tmp_path / "keys").mkdir()
+        (tmp_path / "keys/vault.key").write_text("5e" * 32)
+        await site.cluster.until_registered(site.client, len(site.cluster.chunkservers))
+        secret = StorageClass(0, "secret", key="vault")
+        made = await classes.define(site.client, secret, ROOT, creates=True)
+        await classes.set_class(site.client, site.file.inode, made.storage_class.number, ROOT)
+        await site.file.write(0, DATA[:1])
+        await site.file.sync()
+        assert (await site.client.chunk_map(site.file.inode, 0, 1)).chunks[0].key_class
+        await site.come_close()
+        for offset in (0, 65_000, 299_000):
+            assert await site.read(offset) == (DATA[offset : offset + 4096], 0)
 
     on_this_machine(tmp_path, work)
 

@@ -217,7 +217,7 @@ def key_command(
         path = class_keys.make(name, directory, "" if directory else target.settings().key_file)
     output.line(path)
     output.remark("copy it into `keys_dir` of every chunkserver, readable for the server's user")
-    output.remark("keep a backup outside the cluster: without this file, packed data is lost")
+    output.remark("keep a backup outside the cluster: without this file, the data is lost")
     return Exit.OK
 
 

@@ -11,8 +11,8 @@ nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for 
 client has changed the file, and it is given up with each change that this client makes. Asking pays
 only after some reads or for a large one, so a chunk that is read and written in small pieces by
 turns is read through its server. A file is also asked for again after half an hour, so that its
-server learns that the chunk is in use. Packed chunks have no such file, and that of an encrypted
-replica is of no use without the key.
+server learns that the chunk is in use. An encrypted one is asked for again within seconds, since
+its key may be withdrawn. Packed chunks have no such file.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.encrypted_file import EncryptedFile
 from dfs.client.chunks.servers import Servers
 from dfs.client.masters.sessions import Sessions
 from dfs.config import ClientLimits
@@ -49,6 +50,7 @@ FROM_LEVEL = levels.HISTORY  # chunkservers know `FindReplica` and `LoadBlocks`
 READS_BEFORE = 3  # reads of a chunk through its server before its file is asked for
 LARGE_BYTES = 512 << 10  # a read of this size is worth asking for the file at once
 ASK_AGAIN_S = 1800.0
+ASK_FOR_KEY_S = 10.0
 _ENTRY_BYTES = 8
 
 
@@ -56,7 +58,8 @@ class LocalReplica:
     """A replica's file, open for reading."""
 
     def __init__(self, file: File, about: ReplicaFile, server: Replica) -> None:
-        self._file, self.server = file, server
+        self._stored, self.server = file, server
+        self._file = EncryptedFile(file, lambda: about.key) if about.key else file
         self._table_offset, self._data_offset = about.table_offset, about.data_offset
         # From there on loading is useless: the file ends, or its file system lacks RWF_NOWAIT.
         self.loads_below = CHUNK_BYTES
@@ -89,7 +92,7 @@ class LocalReplica:
         """
         try:
             byte = memoryview(bytearray(1))
-            return bool(self._file.pread_cached(byte, self._data_offset + offset))
+            return bool(self._stored.pread_cached(byte, self._data_offset + offset))
         except OSError:  # the server will find out what is wrong
             return False
 
@@ -122,8 +125,6 @@ class LocalReplicas:
 
     def may_have(self, location: ChunkLocation) -> bool:
         """Whether a replica of the chunk may be on this machine, for all that is known."""
-        if location.key_class:
-            return False
         return self.usable and any(one.address not in self._elsewhere for one in location.replicas)
 
     def is_slow(self, replica: Replica) -> bool:
@@ -198,7 +199,9 @@ class LocalReplicas:
 
     def _opened(self, about: ReplicaFile, server: Replica) -> LocalReplica:
         made = LocalReplica(self._env.disk.open(about.path), about, server)
-        self._open[made] = self._env.clock.monotonic() + ASK_AGAIN_S
+        self._open[made] = self._env.clock.monotonic() + (
+            ASK_FOR_KEY_S if about.key else ASK_AGAIN_S
+        )
         while len(self._open) > self._limits.local_replicas:
             self.close(next(iter(self._open)))
         return made
