@@ -169,6 +169,17 @@ async def the_parts_of_an_append_stay_together(s):
 
 
 @scene()
+async def a_rescued_append_overwrites_nothing_in_its_copy(s):
+    file = await s.file(b"file", b"old ", 0o644)
+    await s.ann.perform(ops.SetAttributes(file.inode, ANN, mode=0o600))
+    await file.append(b"ann")
+    async with s.away():
+        await s.bob.perform(ops.SetAttributes(file.inode, ROOT, mode=0o666))
+        await append(s.bob, file.inode, b"bob ")
+    await s.expect({b"file": b"old bob "}, {b"file": b"old bob ann"})
+
+
+@scene()
 async def a_handle_says_whether_others_have_changed_its_file(s):
     own, shared = await s.file(b"own", LARGE), await s.file(b"shared", LARGE)
     await own.write(0, b"ann")

@@ -147,7 +147,8 @@ class Rescue:
             raise Failure(Code.ERRNO, f"inode {write.inode}: {_NO_KEY}", errno=errno.EXDEV)
         file = await self._open(copy)
         if write.clearing is None:
-            await file.write(write.offset, write.data, caller)
+            end = await file.lease.size() if write.appends else 0
+            await file.write(max(write.offset, end), write.data, caller)
         else:
             length_bytes = write.stop - write.offset
             await file.clear(write.offset, length_bytes, write.clearing, caller, grows=write.grows)
