@@ -383,6 +383,8 @@ class DataDir:
         So after a power loss a missing replica means a loss. A replica that has lost data shows
         that in its header: data that was never synced may be old, but this must not be an error.
         """
+        if header.state != ReplicaState.JOINING:  # a fence must hold when there is space again
+            self.take(DATA_OFFSET, header.handle)
         replica = self.begin_replica(header, partial(self._open_new, header.handle))
         try:
             replica.write_header(durable=True)
@@ -408,7 +410,6 @@ class DataDir:
             self._new_names.pop(replica.handle, None)
 
     def _open_new(self, handle: int) -> File:
-        self.take(DATA_OFFSET, handle)
         self.index.erase(handle)
         path = self.replica_path(handle)
         with self._must_be_permitted():

@@ -94,6 +94,8 @@ class RepairSteps:
             chunk = queries.chunk_by_handle(self._tables, handle)
             if chunk is None or chunk.packing is not None:
                 return True  # deleted or packed meanwhile; the copy belongs to no chunk
+            if not has_copy and target not in chunk.servers:
+                await self._delete_outdated(chunk, target)
             # Noted before it becomes a member, so that it never counts as a complete replica.
             joining = Note(chunk.version, ReplicaState.JOINING)
             self._notes.put(handle, target, joining if has_copy else MISSING)
@@ -103,6 +105,18 @@ class RepairSteps:
                 resynced = await self._served(changed)
                 return resynced and target not in self._notes.of(handle)
         raise Failure(Code.UNAVAILABLE, f"chunk {handle:x}: its replica set kept changing")
+
+    async def _delete_outdated(self, chunk: Chunk, target: int) -> None:
+        """Delete what the target has from an earlier membership. Raises Failure.
+
+        No copy has marked that replica as JOINING. As a member it would count as complete, and
+        could become the source of a resync, without the writes that it has missed.
+        """
+        if queries.deletion_noted(self._tables, target, chunk.handle) is not None:
+            outdated = ((chunk.handle, chunk.version),)
+            if await self._chunkservers.delete_replicas(target, outdated) != ():
+                text = f"chunk {chunk.handle:x}: chunkserver {target} keeps an outdated replica"
+                raise Failure(Code.UNAVAILABLE, text)
 
     async def _commit(self, chunk: Chunk, servers: tuple[int, ...]) -> Chunk | None:
         """Commit the new set and return the chunk; None if another change came first."""

@@ -6,6 +6,7 @@ import errno
 
 import pytest
 
+from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import ServerMode, SetServerMode
@@ -65,6 +66,24 @@ def test_the_old_set_takes_no_write_once_repair_has_changed_it(tmp_path, restart
     simulate(tmp_path, 4, scenario)
 
 
+def test_full_disks_are_fenced_since_they_may_have_space_again(tmp_path, expected_logs):
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        disks = [p.world.disk(f"chunkserver-{one.server}") for one in location.replicas]
+        for disk in disks:
+            disk.capacity_bytes -= disk.free_bytes() - ChunkserverLimits().reserve_bytes
+        await p.world.clock.sleep(2.0)
+        await drain(p, location)
+        for disk in disks:
+            disk.capacity_bytes += 1 << 30
+        await file.write(0, DATA)
+        await is_stored(p, file, location.handle)
+
+    simulate(tmp_path, 4, scenario)
+
+
 def test_a_write_before_the_fence_is_copied_before_a_member_leaves(tmp_path, expected_logs):
     expected_logs("")
 
@@ -83,6 +102,35 @@ def test_a_write_before_the_fence_is_copied_before_a_member_leaves(tmp_path, exp
         await is_stored(p, file, location.handle)
 
     simulate(tmp_path, 4, scenario)
+
+
+def test_a_server_that_returns_without_a_copy_brings_no_old_replica(tmp_path, expected_logs):
+    """It would count as complete, and as a source undo what was written while it was away."""
+    expected_logs("")
+
+    async def scenario(p: Packs) -> None:
+        file, location = await fresh_file(p)
+        away, brought = location.replicas[0].server, []
+
+        async def send(start: int, stop: int) -> None:
+            await file.write(start, DATA[start:stop])
+            file._state.send_all()  # without a commit, so the chunk stays fresh
+            await p.world.clock.sleep(0.2)
+
+        async def note(original, steps, chunk, servers):
+            brought.append(store_of(p.cluster, away).has(chunk.handle))
+            return await original(steps, chunk, servers)
+
+        await send(0, 50_000)
+        await file._state._locations.drop(location, (away,))
+        await send(50_000, len(DATA))
+        with Taps() as taps:
+            taps.around(RepairSteps, "_commit", note)
+            await p.cluster.leadership().repair._steps._join(location.handle, away, has_copy=False)
+        assert brought == [False]
+        await is_stored(p, file, location.handle)
+
+    simulate(tmp_path, 3, scenario)
 
 
 def test_a_fenced_chunk_keeps_its_version_and_can_be_moved_again(tmp_path, expected_logs):
