@@ -624,6 +624,28 @@ async def a_refusal_undoes_no_earlier_write_of_a_file_that_has_just_left_the_mas
 
 
 @scene()
+async def no_part_of_a_refused_write_is_committed(s):
+    file = await s.file(b"file", LARGE)
+    s.fill_disks()
+    s.cluster.leadership().chunkservers.frees_space = lambda: True
+    await s.clock.sleep(3.0)
+    s.fill_disks(2 << 20)
+
+    async def commit_all_the_time():
+        while True:
+            await file._state._writes._commit()
+            await s.clock.sleep(0.5)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(commit_all_the_time)
+        with failing(errno.ENOSPC):
+            await file.append(OTHER * 10)
+        nursery.cancel_scope.cancel()
+    await file.sync()
+    await s.expect({b"file": LARGE})
+
+
+@scene()
 async def accepted_data_waits_for_space(s):
     await (await s.file(b"old", OTHER)).close()
     file = await s.file(b"file")

@@ -11,6 +11,7 @@ import math
 from collections.abc import Awaitable, Callable
 
 from dfs.client.chunks.packet import Packet
+from dfs.client.file.dirty import UNKNOWN_WRITE
 from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
@@ -21,7 +22,7 @@ AGAIN_S = 1.0  # between two attempts of data that waits for space
 class FileSpace:
     """The lack of space, as one open file meets it."""
 
-    __slots__ = ("_shared", "accepted", "is_refusable", "refusal", "stuck")
+    __slots__ = ("_shared", "accepted", "is_refusable", "refusal", "stuck", "undecided")
 
     def __init__(self, shared: Shared) -> None:
         self._shared = shared
@@ -29,11 +30,27 @@ class FileSpace:
         self.is_refusable = False  # whether the writes that are put now are not accepted yet
         self.refusal: Failure | None = None  # the latest
         self.stuck = 0  # messages that wait
+        self.undecided = UNKNOWN_WRITE  # from that number on, writes may still be refused
 
     def is_lacking(self, failure: Failure) -> bool:
         """Whether the failure is one for which data waits, or a write is refused."""
         is_mount = self._shared.sessions.current.journal is not None
         return is_mount and failure.errno in (errno.ENOSPC, errno.EDQUOT)
+
+    async def try_refusable(
+        self, first: int, put: Callable[[], Awaitable[None]], drain: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Put the parts of a write, from the number `first` on, and wait for them.
+
+        `refusal` then says whether it is refused. Meanwhile no commit may take any of its parts.
+        """
+        self.is_refusable, self.refusal = True, None
+        try:
+            await put()
+            self.is_refusable, self.undecided = False, first
+            await drain()
+        finally:
+            self.is_refusable, self.undecided = False, UNKNOWN_WRITE
 
     def is_stuck_after(self, earlier: Failure | None) -> bool:
         """Whether data waits, and has been refused again since that was the latest refusal."""

@@ -77,7 +77,7 @@ class WriteBack:
         self._unsynced, self._errors = history.unsynced, history.errors
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
-        self._uncommitted = Uncommitted(self._dirty.oldest)
+        self._uncommitted = Uncommitted(self._oldest_open)
         self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
         self._committing_end: int | None = None  # of the file with the commit in progress, if any
@@ -219,12 +219,7 @@ class WriteBack:
         if self._moving is not None:  # a refusal would undo the move, and the writes since
             await self._commit()
         old_end = max(self.end, self._locations.committed_bytes)
-        self._space.is_refusable, self._space.refusal = True, None
-        try:
-            await put()
-        finally:
-            self._space.is_refusable = False
-        await self._drain()
+        await self._space.try_refusable(self._dirty.writes + 1, put, self._drain)
         if self._space.refusal is not None and not self._abandoned:
             self._end = min(self._end, old_end)
             self._uncommitted.truncate(old_end)
@@ -232,6 +227,11 @@ class WriteBack:
                 self._journaled.remove(write)
                 self.session.journal.drop(write)
             raise copy_of(self._space.refusal)
+
+    def _oldest_open(self) -> int:
+        """Return the number of the oldest write that is unfinished, or may still be refused."""
+        oldest, is_stored = self._dirty.oldest(), not self._dirty and self._space.refusal is None
+        return oldest if is_stored else min(oldest, self._space.undecided)
 
     def drop_stuck(self) -> None:
         """The file is about to be removed or emptied. Drop the data that waits for space."""
@@ -691,7 +691,7 @@ class WriteBack:
         `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
-            below = self._dirty.oldest()
+            below = self._oldest_open()
             end = self._uncommitted.take(0 if self._locations.has_news else self._time_committed)
             if end is None:
                 self._cover(below)
