@@ -1,7 +1,8 @@
 """Who may read the past of a few documents. It imports nothing of the product.
 
 Ann writes all. Each content is a marker that occurs nowhere else. Nobody may get a content that
-they could never read while it was current, or whose document is closed to them now.
+they could never read while it was current, or whose document is closed to them now. But a content
+stays open to its last owner, and whoever is given a folder gets what was lost in it.
 """
 
 from __future__ import annotations
@@ -35,6 +36,11 @@ class Node:
         is_in_group = user in (self.gid, self.guest if self.mode & 0o070 else None)
         return user == self.uid or bool((self.mode >> 3 if is_in_group else self.mode) & want)
 
+    def lies_in_a_folder_of(self, user):
+        return bool(self.parent) and (
+            user == self.parent.uid or self.parent.lies_in_a_folder_of(user)
+        )
+
     def is_open_to(self, user, want=READ):
         return self.allows(user, want) and (not self.parent or self.parent.is_open_to(user, SEARCH))
 
@@ -42,6 +48,7 @@ class Node:
 @dataclass
 class Content:
     document: Node
+    owner: int = ANN
     ever: set[int] = field(default_factory=set)  # who could read it at some time
     always: set[int] = field(default_factory=lambda: set(OTHERS))  # who has never lost its document
 
@@ -58,11 +65,12 @@ class Past:
             readers = {user for user in OTHERS if one.document.is_open_to(user)}
             one.always &= readers
             if one.document.content == marker and not one.document.is_removed:
-                one.ever |= readers
+                one.ever, one.owner = one.ever | readers, one.document.uid
 
     def may_read(self, user, marker):
         one = self.contents[marker]
-        return user in one.ever and one.document.is_open_to(user)
+        could = user in one.ever or one.document.lies_in_a_folder_of(user)
+        return user == one.owner or (could and one.document.is_open_to(user))
 
     def must_read(self, user, marker):
         return user in self.contents[marker].always

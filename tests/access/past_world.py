@@ -65,6 +65,7 @@ class PastWorld:
 
     async def change(self):
         changes = [self._chmod, self._chmod, self._chgrp, self._chown, self._set_acl] * 2
+        changes += [self._open]
         changes += [self._save, self._save, self._remove, self._purge, self._move, self._snapshot]
         if present := [one for one in self.model.documents if not one.is_removed]:
             await self.random.choice(changes)(self.random.choice(present))
@@ -78,6 +79,11 @@ class PastWorld:
         modes = [0o600, 0o640, 0o644] if node.content else [0o700, 0o750, 0o755]
         node.mode = self.random.choice([mode for mode in modes if mode != node.mode])
         await self._apply(node)
+
+    async def _open(self, _document):
+        folder = min(self.model.folders, key=lambda one: one.mode)
+        folder.mode = 0o755
+        await self._apply(folder)
 
     async def _chown(self, document):
         node = self._or_a_folder(document)
