@@ -36,7 +36,6 @@ def test_the_manual_names_the_versions_that_are_tested():
     assert set(INSTALL.split()) <= set((ROOT / "scripts/setup").read_text().split())
 
 
-@pytest.mark.long(covered_by="test_fsspec.py")
 @pytest.mark.mount
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(
