@@ -162,7 +162,7 @@ def test_accepted_data_waits_while_all_disks_refuse_it_for_lack_of_space(impatie
     with impatient.path.open("ab", 0) as file:
         try:
             file.write(NEW)  # the disks report free space, so the mount has credit
-            until(is_refused)
+            until(is_refused, "a write is refused")
         finally:
             impatient.mend()
         os.fsync(file.fileno())
