@@ -59,7 +59,7 @@ async def test_a_volume_moves_through_all_shards_and_stays_the_same(rig: Rig):
     taken = await take(rig.client, b"before")
 
     async def review(found) -> None:
-        assert "`dfs class apply /v/0`" in found.warnings[-1]
+        assert not any("plain text" in warning for warning in found.warnings)
 
     for shard in (1, 2, 0):
         assert await get(mount, b"/v/0/d/large") == LARGE

@@ -241,8 +241,8 @@ async def test_a_file_that_has_grown_and_got_a_key_leaves_the_cache(s: Packs) ->
     await s.write(b"grows", data, sync=True)
     await read_all(s)
     assert is_in_cache(s, data[:100])
-    await s.set_class(secret.number, b"grows")
     await s.overwrite(b"grows", len(data), b"more")
+    await s.set_class(secret.number, b"grows")
     await read_all(s)
     assert not is_in_cache(s, data[:100])
 
