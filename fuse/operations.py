@@ -677,9 +677,9 @@ class Operations(pyfuse3.Operations):
 
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
-        await self._s3[ctx.uid != 0].check(operation)
+        await (rules := self._s3[ctx.uid != 0]).check(operation)
         try:
-            return await self._backend.perform(operation)
+            return await rules.marked(operation, await self._backend.perform(operation))
         except Failure as failure:
             if not callers.groups_may_help(ctx, operation.caller, failure):
                 raise

@@ -21,6 +21,7 @@ from dfs.errors import ONLY_S3, Code, Failure, ignoring
 from dfs.files.encrypted import RECORD, Record, decode, has_ciphertext, is_as_recorded
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
     Create,
     CreateSmallFile,
@@ -30,12 +31,14 @@ from dfs.messages.operations import (
     Operation,
     Rename,
     RenameFlags,
+    SetXattr,
     Unlink,
 )
 from dfs.namespace.paths import HIDDEN
 from dfs.runtime import Buffer
 
 ENCRYPTS = b"trusted.dfs.encrypting-bucket"
+UNFINISHED = b"?"  # ends its value at the top of a bucket while the directories below are marked
 
 
 class Source(Protocol):
@@ -50,6 +53,8 @@ class Source(Protocol):
     async def attributes(self, inode: int) -> Attributes: ...
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes: ...
+
+    async def perform(self, operation: Operation, /) -> Answer: ...
 
 
 class Opened(Protocol):
@@ -85,6 +90,15 @@ class S3Rules:
                     await self.check_removal(operation.new_parent, operation.new_name)
                 if operation.parent != operation.new_parent and not self._for_backups:
                     await self._check_crossing(operation)
+
+    async def marked(self, operation: Operation, answer: Answer) -> Answer:
+        """Pass `ENCRYPTS` on to a directory that a backup has made."""
+        if self._for_backups and type(operation) is MakeDirectory and type(answer) is Attributes:
+            mark = (await self._attribute(operation.parent, ENCRYPTS)).removesuffix(UNFINISHED)
+            if mark:
+                await self._source.perform(SetXattr(answer.inode, ENCRYPTS, mark, 0, ROOT))
+                return await self._source.attributes(answer.inode)
+        return answer
 
     async def check_adding(self, directory: int) -> None:
         if not self._for_backups and await self._attribute(directory, ENCRYPTS):

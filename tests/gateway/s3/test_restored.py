@@ -234,5 +234,7 @@ def test_a_mount_spoils_no_object(site: Site, alice: Client, bucket: str) -> Non
     for line in (*of_all, "cat k", "echo plain >new", "mkdir new"):
         assert refuses(line, USERS["alice"]), line
     assert all(refuses(line, 0) for line in of_all)
+    assert not refuses("mkdir -m 777 restored", 0)
+    assert refuses("echo plain >restored/new", USERS["alice"])
     for key in "kv":
         assert alice.get_object(Bucket=bucket, Key=key)["Body"].read() == DATA

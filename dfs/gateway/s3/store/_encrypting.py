@@ -1,7 +1,7 @@
 """Marks the directories of a bucket that encrypts by default, for `dfs.files.s3_rules`.
 
 The mark's value is the bucket's name. While a walk sets or removes marks, that of the top has
-`_UNFINISHED` behind it, so that the hourly repair completes an interrupted one.
+`UNFINISHED` behind it, so that the hourly repair completes an interrupted one.
 """
 
 from __future__ import annotations
@@ -10,14 +10,13 @@ import errno
 import stat
 
 from dfs.errors import ignoring
-from dfs.files.s3_rules import ENCRYPTS
+from dfs.files.s3_rules import ENCRYPTS, UNFINISHED
 from dfs.files.user_files import attribute_of
 from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr, SetXattr
 
 CONFIGURATION = "ServerSideEncryptionConfiguration"
-_UNFINISHED = b"?"
 # The directory is gone or immutable, or at a mirror.
 _UNCHANGEABLE = errno.ENOENT, errno.ENODATA, errno.EPERM, errno.EROFS
 
@@ -25,10 +24,10 @@ _UNCHANGEABLE = errno.ENOENT, errno.ENODATA, errno.EPERM, errno.EROFS
 async def mark(files: Files, top: int, bucket: str, *, encrypts: bool) -> None:
     """Set or remove the marks of all directories, unless that has been done."""
     own, known = bucket.encode(), await _mark_of(files, top)
-    if known != own + _UNFINISHED and (known == own) == encrypts:
+    if known != own + UNFINISHED and (known == own) == encrypts:
         return
-    await _set(files, top, own + _UNFINISHED)
-    if await _mark_of(files, top) != own + _UNFINISHED:
+    await _set(files, top, own + UNFINISHED)
+    if await _mark_of(files, top) != own + UNFINISHED:
         return
     async for entry in await files.walk(top):
         inode = entry.attributes.inode
@@ -44,7 +43,7 @@ async def mark(files: Files, top: int, bucket: str, *, encrypts: bool) -> None:
 async def inherit(files: Files, parent: int, made: int) -> None:
     """Give a new directory the mark of its parent."""
     if known := await _mark_of(files, parent):
-        await files.perform(SetXattr(made, ENCRYPTS, known.removesuffix(_UNFINISHED), 0, ROOT))
+        await files.perform(SetXattr(made, ENCRYPTS, known.removesuffix(UNFINISHED), 0, ROOT))
 
 
 async def _mark_of(files: Files, directory: int) -> bytes:
