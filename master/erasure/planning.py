@@ -152,7 +152,7 @@ class Planner:
     ) -> Plan:
         """Raises Failure. Records may lead to further files, which have records of their own."""
         while True:
-            selection = await select(self.history, scope, self._shared.raft.clock.now_ns())
+            selection = await select(self.history, scope, self._shared.retention_ns())
             identities = await copies.identities_of(self._tables, selection.taken)
             others = OtherShards(self._tables, found)
             finder = Finder(self.folders, selection, identities, person, others)

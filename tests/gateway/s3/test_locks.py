@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.gateway.s3.times import iso_time
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from tests.gateway.s3.inside import BUCKET, Inside, play_inside
+from tests.support.short_waits import advance_wall_time
 
 LATER = "2099-01-01T00:00:00Z"
 KEY = f"{BUCKET}/k"
@@ -110,5 +112,22 @@ def test_a_version_is_removed_or_held_and_never_both(tmp_path: Path, is_current:
                 nursery.start_soon(ask, "PUT", f"{target}&legal-hold", HOLD, status)
             answers[status["DELETE"], status["PUT"]] += 1
         assert answers.keys() == {(204, 404), (403, 200)}, answers
+
+    play_locking(tmp_path, scene)
+
+
+def test_a_retention_ends_with_time_and_not_with_a_jump_of_the_clocks(tmp_path: Path) -> None:
+    async def scene(s: Inside) -> None:
+        clock, versions = s.parts.env.clock, []
+        for seconds in (5, 3600):
+            until = iso_time(clock.wall_ns() + seconds * 10**9)
+            headers = retained("COMPLIANCE") | {"x-amz-object-lock-retain-until-date": until}
+            put = await s.do("PUT", KEY, b"x", headers)
+            versions.append(f"{KEY}?versionId={put.headers['x-amz-version-id']}")
+        await clock.sleep(6)
+        await s.do("DELETE", versions[0])
+        await advance_wall_time(clock, 7200)
+        assert await s.refusal("DELETE", versions[1]) == "AccessDenied"
+        assert await s.refusal("PUT", f"{versions[1]}&retention", b"<Retention/>") == "AccessDenied"
 
     play_locking(tmp_path, scene)

@@ -49,7 +49,8 @@ async def put_retention(call: Call) -> Response:
     mode, until = str(parsed.get("Mode", "")), str(parsed.get("RetainUntilDate", ""))
     context = of_lock(call.parts.env.clock.wall_ns(), mode, until)
     found = await _locked(call, "s3:PutObjectRetention", context)
-    return await _lock(call, found, lambda old: locks.retention(call, mode, until, old))
+    now_ns = await found.record.lock.now_ns(call.parts.objects.client)
+    return await _lock(call, found, lambda old: locks.retention(call, mode, until, old, now_ns))
 
 
 async def get_legal_hold(call: Call) -> Response:

@@ -103,7 +103,7 @@ async def _remove(
             if key.endswith("/") and can_be(key):
                 await directories.remove(call.files, bucket.directory, split(key)[0])
             return "", False
-        locks.check(call, current)
+        await locks.check(call, current)
         return ("", False) if await objects.delete(call.files, bucket, current) else None
     if current is not None:
         await call.files.must_remove(current.directory, current.attributes)
@@ -113,7 +113,7 @@ async def _remove(
             await versions.drop_null(bucket, key, but=id_)
         return id_, True
     if current is not None and version_id == (current.record.id or NULL):
-        locks.check(call, current)
+        await locks.check(call, current)
         is_gone = await versions.bring_back(bucket, key, current)
         is_gone = is_gone or await objects.delete(call.files, bucket, current)
         if is_gone:  # an interrupted PUT may have kept it as an old version
@@ -121,7 +121,7 @@ async def _remove(
         return (version_id, False) if is_gone else None
     for version in await versions.of_key(bucket, key):
         if version.id == version_id:
-            locks.check(call, version.found)
+            await locks.check(call, version.found)
             _check_owner(call, version.found.attributes.uid)
             is_gone = await versions.remove(bucket, version)
             if is_gone:

@@ -57,9 +57,10 @@ def _checked(call: Call, mode: str, until: str) -> tuple[str, int]:
     return mode, until_ns
 
 
-def check(call: Call, found: Found) -> None:
+async def check(call: Call, found: Found) -> None:
     """Raise S3Error AccessDenied if the version may not be removed yet."""
-    lock, now_ns = found.record.lock, call.parts.env.clock.wall_ns()
+    lock = found.record.lock
+    now_ns = await lock.now_ns(call.parts.objects.client)
     if lock.hold:
         raise S3Error("AccessDenied", "the object is under a legal hold")
     if lock.until_ns > now_ns and not (lock.mode == "GOVERNANCE" and bypasses(call)):
@@ -72,7 +73,7 @@ def bypasses(call: Call) -> bool:
     return wants and call.may("s3:BypassGovernanceRetention")
 
 
-def retention(call: Call, mode: str, until: str, old: Lock) -> Lock:
+def retention(call: Call, mode: str, until: str, old: Lock, now_ns: int) -> Lock:
     """The lock with a new retention. An empty one ends the retention.
 
     Raises S3Error.
@@ -81,7 +82,7 @@ def retention(call: Call, mode: str, until: str, old: Lock) -> Lock:
         raise S3Error("MalformedXML", "a Retention has a Mode and a RetainUntilDate")
     mode, until_ns = _checked(call, mode, until) if mode else ("", 0)
     is_weaker = until_ns < old.until_ns or (old.mode == "COMPLIANCE" and mode != old.mode)
-    is_bound = old.until_ns > call.parts.env.clock.wall_ns()
+    is_bound = old.until_ns > now_ns
     if is_bound and is_weaker and not (old.mode == "GOVERNANCE" and bypasses(call)):
         raise S3Error("AccessDenied", "the object is retained: that can only be made longer")
     if is_bound and old.mode == "GOVERNANCE" and mode != old.mode and not bypasses(call):

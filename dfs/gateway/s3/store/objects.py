@@ -468,7 +468,7 @@ class Objects:
                 if rules.check is not None:  # check exactly the object that is replaced
                     there = Found(key, above, names[-1], await files.attributes(above), before)
                     rules.check(there if before.is_object else None)
-                if before.lock.holds(self._env.clock.wall_ns()):
+                if await before.lock.holds(self._client):
                     text = "the object is locked, and no old one can be kept"
                     raise S3Error("AccessDenied", text)
                 record.implicit = before.implicit
@@ -547,7 +547,7 @@ class Objects:
         """Make the file immutable exactly as long as the object's lock forbids its removal."""
         before, now = Lock(), records.decode(await files.record(inode)).lock
         while now != before:
-            held = now.holds(self._env.clock.wall_ns())
+            held = await now.holds(self._client)
             await self._set_immutable(files, inode, IMMUTABLE if held else 0)
             before, now = now, records.decode(await files.record(inode)).lock
 

@@ -19,10 +19,12 @@ from dataclasses import dataclass
 
 import msgspec
 
+from dfs.client import Client
 from dfs.daemon import memory_budget
 from dfs.files.encrypted import is_as_recorded
 from dfs.files.user_files import Stamp as Stamp
 from dfs.files.user_files import stamp_of as stamp_of
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.s3.store.cipher import Sealed
 from dfs.messages.common import Attributes
@@ -45,9 +47,14 @@ class Lock(msgspec.Struct, frozen=True, omit_defaults=True):
     until_ns: int = 0
     hold: bool = False
 
-    def holds(self, now_ns: int) -> bool:
+    async def now_ns(self, client: Client) -> int:
+        """Return the time by which its retention ends. No wrong clock may end it early."""
+        wall_ns = client.env.clock.wall_ns()
+        return await SteadyTime(client).now_ns() if 0 < self.until_ns <= wall_ns else wall_ns
+
+    async def holds(self, client: Client) -> bool:
         """Whether the version may not be removed now, except by users who may bypass governance."""
-        return self.hold or self.until_ns > now_ns
+        return self.hold or self.until_ns > await self.now_ns(client)
 
 
 class Record(msgspec.Struct, omit_defaults=True):

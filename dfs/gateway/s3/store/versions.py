@@ -159,11 +159,11 @@ class Versions:
 
         Returns False if one stays because of a lock other than the one that was `judged`.
         """
-        now_ns, id_, stays = self._env.clock.wall_ns(), current.record.id or NULL, False
+        id_, stays = current.record.id or NULL, False
         for version in await self.of_key(bucket, current.key):
             if version.id == id_ and version.name != but and not version.is_marker:
                 lock, inode = version.found.record.lock, version.found.attributes.inode
-                is_free = lock == judged or not lock.holds(now_ns)
+                is_free = lock == judged or not await lock.holds(self._client)
                 # Another link to the current file; the file itself stays.
                 is_free = is_free or inode == current.attributes.inode
                 if not is_free or await self._purge(bucket, version) is None:
