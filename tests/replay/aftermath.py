@@ -13,7 +13,16 @@ from dfs.messages.common import ROOT
 from master.state import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
-from tests.replay.scenes import EXCLUSIVE, LARGE, SHARED, append, failing, lock_and_leave, scene
+from tests.replay.scenes import (
+    EXCLUSIVE,
+    LARGE,
+    OTHER,
+    SHARED,
+    append,
+    failing,
+    lock_and_leave,
+    scene,
+)
 from tests.simulation.taps import Taps
 
 
@@ -177,6 +186,19 @@ async def a_rescued_append_overwrites_nothing_in_its_copy(s):
         await s.bob.perform(ops.SetAttributes(file.inode, ROOT, mode=0o666))
         await append(s.bob, file.inode, b"bob ")
     await s.expect({b"file": b"old bob "}, {b"file": b"old bob ann"})
+
+
+@scene(dirty_bytes=200_000)
+async def writers_that_wait_for_buffers_go_on_in_the_next_session(s):
+    files = {name: await s.file(name, LARGE) for name in (b"a", b"b", b"c", b"d")}
+    for file in files.values():
+        await file.lease.own()
+    async with trio.open_nursery() as nursery:
+        for file in files.values():
+            nursery.start_soon(file.write, 0, OTHER[:150_000])
+        async with s.away():
+            pass
+    await s.expect(dict.fromkeys(files, OTHER[:150_000] + LARGE[150_000:]))
 
 
 @scene()

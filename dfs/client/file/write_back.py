@@ -164,9 +164,11 @@ class WriteBack:
         return True
 
     def _take(self, slot: int, start: int, data: Buffer, caller: Credentials) -> None:
-        self._shared.dirty_budget.taken_bytes -= len(data) + PIECE_OVERHEAD_BYTES  # an estimate
+        budget, charge = self._shared.dirty_budget, len(data) + PIECE_OVERHEAD_BYTES
         if self._abandoned and self.session.journal is not None:
+            budget.give_back(charge)
             return  # the caller sees that the file is lost
+        budget.taken_bytes -= charge  # it was an estimate
         self.put_answered(((slot, start, data),), caller, self._shared.leases.now_ns())
 
     def put_answered(
