@@ -376,14 +376,14 @@ class DataDir:
     def _directory_of(self, handle: int) -> str:
         return f"{self.path}/replicas/{handle >> _HANDLES_PER_DIRECTORY_BITS:x}"
 
-    def create(self, header: Header) -> Replica:
+    def create(self, header: Header, *, is_fence: bool = False) -> Replica:
         """Create a replica without data. Its existence is durable. A file in its place is set
         aside.
 
         So after a power loss a missing replica means a loss. A replica that has lost data shows
         that in its header: data that was never synced may be old, but this must not be an error.
         """
-        if header.state != ReplicaState.JOINING:  # a fence must hold when there is space again
+        if not is_fence:  # which must hold when there is space again
             self.take(DATA_OFFSET, header.handle)
         replica = self.begin_replica(header, partial(self._open_new, header.handle))
         try:

@@ -385,10 +385,12 @@ class Store(ReplicaIndex):
         generation: int,
         state: ReplicaState = ReplicaState.SETTLED,
         key_digest: bytes = b"",
+        *,
+        is_fence: bool = False,
     ) -> ReplicaEntry:
-        """Create a replica without data."""
-        directory = self.place(handle)
-        work = partial(directory.create, new_header(handle, version, generation, state, key_digest))
+        """Create a replica without data. The fence of a fresh chunk may use the reserve."""
+        directory, about = self.place(handle), (handle, version, generation, state, key_digest)
+        work = partial(directory.create, new_header(*about), is_fence=is_fence)
         return self.add_created(directory, await directory.run(work, waits=True))
 
     def add_created(self, directory: DataDir, replica: Replica) -> ReplicaEntry:

@@ -77,7 +77,7 @@ class ResyncMember:
         handle, version, joining = message.handle, message.version, ReplicaState.JOINING
         async with self._store.turns.enter(handle):
             if not self._store.has(handle):
-                await self._store.create(handle, version, 0, joining)
+                await self._store.create(handle, version, 0, joining, is_fence=True)
             entry = self._store.find(handle)
             if entry.state is joining and entry.version < version:
                 await self._store.change(entry, lambda r: r.fence(version, joining), waits=True)
