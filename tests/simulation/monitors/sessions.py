@@ -52,9 +52,9 @@ class SessionMonitor:
         return answer
 
     def _drop(
-        self, original: Callable[..., None], live: LiveSessions, session: int, after_s: float
+        self, original: Callable[..., None], live: LiveSessions, session: int, ttl_s: float, **how
     ) -> None:
-        original(live, session, after_s)
+        original(live, session, ttl_s, **how)
         self._dropped[id(live), session] = None
 
     def _distrust(

@@ -76,7 +76,9 @@ def tell_no_program_what_was_lost(taps: Taps) -> None:
 def drop_sessions_before_their_leases(taps: Taps) -> None:
     """A session that an operator drops ends at once, while its client still answers."""
 
-    def drop(original: Callable[..., Any], self: LiveSessions, session: int, _: float) -> None:
-        original(self, session, 0.0)
+    def drop(
+        original: Callable[..., Any], self: LiveSessions, session: int, _: float, **how
+    ) -> None:
+        original(self, session, 0.0, **how)
 
     taps.around(LiveSessions, "drop", drop)
