@@ -57,8 +57,8 @@ def own_on_in_the_next_session(taps: Taps) -> None:
 def tell_no_program_what_was_lost(taps: Taps) -> None:
     """fsync succeeds on a file whose unsynced data was lost with the session."""
 
-    def lose(original: Callable[..., None], self: FileState) -> None:
-        original(self)
+    def lose(original: Callable[..., None], self: FileState, failure: Failure) -> None:
+        original(self, failure)
         self.lost = None
 
     def add(original: Callable[..., None], self: WriteErrors, failure: Failure) -> None:
