@@ -132,7 +132,9 @@ def test_a_mount_keeps_keys_through_saves_and_moves_between_volumes(shared_offic
     found = [one["class"] for one in json.loads(office.dfs("class", "list", "--json", *paths))]
     assert found == [ENCRYPTED] * len(encrypted) + ["standard"] * 2
     assert {office.on_mount(f"{moved}/{save}").read_bytes() for save in Mount.saves} == {data}
-    assert office.dfs("class", "apply", moved).startswith(f"class {ENCRYPTED}: 391K of data")
+    # The original that was written under another name is plain in the trash, and is packed, too.
+    with_or_without_it = tuple(f"class {ENCRYPTED}: {size} of data" for size in ("488K", "391K"))
+    assert office.dfs("class", "apply", moved).startswith(with_or_without_it)
 
 
 def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(shared_office):
