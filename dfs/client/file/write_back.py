@@ -98,8 +98,7 @@ class WriteBack:
         self._moving: int | None = None
         self._may_batch = True  # nothing was sent yet, and nobody has waited for data
         self._is_batched = False  # the first packet is with `WriteBatches`; later ones wait for it
-        self._abandoned = False
-        self._is_left = False
+        self._abandoned = self._is_left = False
         self._space = FileSpace(shared)
         # Writes about to be put here; not 0: the file is not a small one any more.
         self.expected = 0
@@ -145,8 +144,7 @@ class WriteBack:
 
     async def put(self, slot: int, start: int, data: Buffer, caller: Credentials) -> None:
         """Take data lying within one slot of the grid. Waits for the budget."""
-        charge = len(data) + PIECE_OVERHEAD_BYTES
-        budget = self._shared.dirty_budget
+        budget, charge = self._shared.dirty_budget, len(data) + PIECE_OVERHEAD_BYTES
         if not budget.try_take(charge):
             await budget.take(charge)
         while self._pausing.locked():  # without holding budget that the flush may need
