@@ -171,7 +171,7 @@ class BucketState(Message, tag=519):
 
 
 class Storage(Message, tag=520):
-    """What a chunkserver has for packs. `keys` are names and digests."""
+    """What a chunkserver has for storage classes. `keys` are names and digests."""
 
     tier: str = ""
     keys: tuple[tuple[str, bytes], ...] = ()

@@ -3,7 +3,7 @@
 Each write replaces the whole row by one operation. A client that owns the file carries it out by
 itself, so the write waits neither for a chunkserver nor for a commit. A file that grows beyond the
 limit moves to chunks, and stays there. So does a file whose storage class has a key, with its first
-write: masters have no keys.
+write: masters have no keys. Only the records of services stay rows in such a class.
 
 fallocate(2) replaces the row as well. Space within the file is allocated as zeros in the row, so
 later writes there make it no longer. The row cannot record space behind the end. This client
