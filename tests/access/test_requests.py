@@ -227,6 +227,39 @@ async def test_a_deny_follows_a_renamed_user(rig):
     assert await rig.bob.tries("GET", "/box/k") == DENIED
 
 
+def about_name(operator, name):
+    return {"Condition": {operator: {"aws:username": name}}}
+
+
+HOME = "arn:aws:s3:::box/${aws:username}/*"
+
+
+@pytest.mark.parametrize(
+    ("effect", "changes", "expected"),
+    [
+        ("Deny", about_name("StringEquals", "bob"), DENIED),
+        ("Deny", about_name("StringLike", "b*"), DENIED),
+        ("Deny", about_name("StringEquals", "eve"), OK),
+        ("Deny", about_name("StringNotEquals", "bob"), DENIED),
+        ("Deny", about_name("StringNotEquals", "robert"), OK),
+        ("Deny", {"Resource": HOME}, DENIED),
+        ("Allow", about_name("StringEquals", "bob"), DENIED),
+        ("Allow", about_name("StringEquals", "robert"), OK),
+        ("Allow", about_name("StringNotEquals", "bob"), DENIED),
+        ("Allow", {"Resource": HOME}, DENIED),
+    ],
+)
+@simulated
+async def test_a_former_username_only_takes_rights_away(rig, effect, changes, expected):
+    await rig.do("PUT", "/box/bob/k", b"secret")
+    for name in ("bob", "robert"):
+        await rig.s3.parts.keys.name(BOB.uid, User(name))
+    allowed = statement("s3:GetObject", "box/*", Principal="*")
+    statements = [allowed | {"Effect": effect} | changes, *[allowed] * (effect == "Deny")]
+    await rig.do("PUT", "/box?policy", policy_of(*statements).encode())
+    assert await rig.bob.tries("GET", "/box/bob/k") == expected
+
+
 @simulated
 async def test_the_keys_of_a_user_whom_the_machine_lacks_do_not_work(rig):
     env, client = rig.client.env, rig.client

@@ -115,8 +115,11 @@ class S3Access:
             return await self.ring.identity_of(Signer("", asker.key))
         if asker.account is not None and not asker.account.enabled:
             raise S3Error("InvalidAccessKeyId", "the account is disabled")
-        name = await self._parts.keys.name_of(asker.credentials.uid)
-        return Identity(asker.credentials, ANY_KEY, asker.account.name if asker.account else name)
+        keys, uid = self._parts.keys, asker.credentials.uid
+        name = asker.account.name if asker.account else await keys.name_of(uid)
+        user = await keys.users.read(str(uid))
+        former_names = user.former_names if user else ()
+        return Identity(asker.credentials, ANY_KEY, name, former_names=former_names)
 
     def _call(
         self, identity: Identity, bucket: Bucket, key: str, question: Question | None = None

@@ -6,13 +6,12 @@ Pure. These rules can only restrict. They cannot grant what the file system refu
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
 from typing import Any
 
 from dfs.gateway.s3.auth._policy import operators, texts
 from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.keys import Identity, canonical_id, is_long_key_name
-from dfs.gateway.s3.auth.policy_context import Context
+from dfs.gateway.s3.auth.policy_context import Context, under_all_names
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.record import Grant
 
@@ -122,19 +121,23 @@ def is_public_policy(policy: Policy) -> bool:
 def _applies(
     statement: Policy, identity: Identity, action: str, resource: str, context: Context
 ) -> bool:
-    excepts = "NotPrincipal" in statement
-    restricts = (statement.get("Effect") == "Deny") != excepts
+    """The user's former names count wherever a match takes a right away."""
+    denies, excepts = statement.get("Effect") == "Deny", "NotPrincipal" in statement
     named = statement.get("NotPrincipal" if excepts else "Principal")
-    if _is_principal(named, identity, identity.former_names if restricts else ()) == excepts:
+    if _is_principal(named, identity, identity.former_names if denies != excepts else ()) == excepts:
         return False
     if not _includes(statement, "Action", lambda wanted: matches(wanted, action, fold=True)):
         return False
     arn = f"arn:aws:s3:::{resource}"
     has_resource = "Resource" in statement or "NotResource" in statement
-    is_meant = partial(operators.is_like, arn, context=context)
+    contexts = under_all_names(context) if denies != ("NotResource" in statement) else [context]
+
+    def is_meant(pattern: str) -> bool:
+        return any(operators.is_like(arn, pattern, one) for one in contexts)
+
     if has_resource and not _includes(statement, "Resource", is_meant):
         return False
-    return operators.hold(statement.get("Condition", {}), context)
+    return operators.hold(statement.get("Condition", {}), context, denies=denies)
 
 
 def _includes(statement: Policy, name: str, is_meant: Callable[[str], bool]) -> bool:

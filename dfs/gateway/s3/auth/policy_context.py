@@ -26,6 +26,7 @@ from dfs.gateway.s3.times import seconds_of
 Context = Mapping[str, tuple[str, ...]]
 
 DAY_S = 24 * 3600
+_FORMER_NAMES = "former names"  # no policy can name this key
 _TAGS = "x-amz-tagging"
 _LISTINGS = ("ListObjects", "ListObjectsV2", "ListObjectVersions", "ListMultipartUploads")
 _MAKES_OBJECTS = ("PutObject", "PostObject", "CopyObject", "CompleteMultipartUpload")
@@ -35,6 +36,12 @@ def is_known(key: str) -> bool:
     """Whether conditions may test this key."""
     key = key.lower()
     return key in PRESENT or key in ALWAYS_MISSING or key.startswith(WITH_TAG)
+
+
+def under_all_names(context: Context) -> list[Context]:
+    """The context, and the same with each name that the user has had before."""
+    former = context.get(_FORMER_NAMES, ())
+    return [context, *({**context, "aws:username": (name,)} for name in former)]
 
 
 def object_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -67,6 +74,8 @@ class Asked:
         context |= {key: (value,) for key, value in found.items() if value}
         if self.identity.session_name:  # what binds a user binds the temporary keys, too
             context["aws:userid"] += (self.identity.user_id,)
+        if self.identity.former_names:
+            context[_FORMER_NAMES] = self.identity.former_names
         if self.operation in _LISTINGS:  # others ignore these, so a caller could choose any
             context |= {f"s3:{name}": (query[name],) for name in IN_QUERY if name in query}
         context |= of_tags(dict(parse_qsl(said.get(_TAGS, ""), keep_blank_values=True)))

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any
 
 from dfs.gateway.s3.auth._policy import variables
-from dfs.gateway.s3.auth.policy_context import Context
+from dfs.gateway.s3.auth.policy_context import Context, under_all_names
 from dfs.gateway.s3.times import seconds_of
 
 # Keys that say who the caller is, or where. A policy for everybody that tests one of them is not
@@ -33,10 +33,18 @@ _NUMBER = re.compile(r"[-+]?[0-9]{1,99}(\.[0-9]{0,99})?(e[-+]?[0-9]{1,2})?", re.
 _WIDEST = {4: 8, 6: 32}  # larger networks count as everywhere: IP version -> shortest prefix
 
 
-def hold(condition: Any, context: Context) -> bool:
-    """Whether all conditions are fulfilled."""
+def hold(condition: Any, context: Context, *, denies: bool = False) -> bool:
+    """Whether all conditions are fulfilled.
+
+    A user's former names match only where a match takes a right away: in the plain tests of a
+    statement that `denies`, and in the negated ones of another.
+    """
+    contexts, combined = under_all_names(context), any if denies else all
     return all(
-        _holds(operator, key, items(wanted), context)
+        combined(
+            _holds(operator, key, items(wanted), one)
+            for one in (contexts if denies != ("Not" in operator) else [context])
+        )
         for operator, keys in condition.items()
         for key, wanted in keys.items()
     )
