@@ -150,6 +150,9 @@ class Unapplied(Message, tag=524):
     shared: tuple[tuple[int, int], ...] = ()  # a file, and the class in which others keep its data
     written: tuple[int, ...] = ()  # files that are being written, and have data of another key
     historic: tuple[int, ...] = ()  # the classes in which snapshots or the trash have data
+    # Who keeps small files of a class with a key in plain text. b"" is a mark of a mirror.
+    plain_snapshots: tuple[bytes, ...] = ()
+    plain_trash: bool = False
 
 
 class Remaining(Message, tag=518):

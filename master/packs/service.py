@@ -38,7 +38,7 @@ from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.connections import required
-from master.packs import census, readability
+from master.packs import _plain_past, census, readability
 from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.classes import ClassDefinitions
@@ -247,9 +247,9 @@ class PackService:
         if files is None:
             self.packer.followed = found
             self._followed_s = self._shared.env.clock.monotonic()
-        return Unapplied(
-            tuple(found.shared.items()), tuple(found.written), tuple(self.packer.followed.historic)
-        )
+        historic = tuple(self.packer.followed.historic)
+        plain = await _plain_past.keepers(self._shared, files)
+        return Unapplied(tuple(found.shared.items()), tuple(found.written), historic, *plain)
 
     async def _apply_to_files(self, files: tuple[int, ...], below: int) -> Remaining:
         rules = census.Rules(self._shared)

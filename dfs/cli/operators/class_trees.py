@@ -38,7 +38,8 @@ SHARED = (
     " give both one class, erase the other, or copy this one with `cp --reflink=never`"
 )
 WRITTEN = "it was written meanwhile, and some of its data lacks the class's key: apply again"
-ON_MASTERS = "it stays unencrypted on the masters until the cluster is upgraded: apply again then"
+ON_MASTERS = "it stays unencrypted on the masters: upgrade the cluster, then run `dfs class apply`"
+PLAIN = "small files of a class with a key stay unencrypted"
 
 Found = tuple[bytes, Attributes]
 
@@ -105,6 +106,7 @@ async def set_class(
     """
     client = session.client
     try:
+        path = await class_versions.real_path(session, path)
         top = await session.tree.find(path)
         parts = {shard_of(top.inode): [(path, top)]}
         if recursive:
@@ -158,10 +160,14 @@ class _Setting:
 
         async def set_one(path: bytes, inode: int) -> None:
             try:
-                with ignoring(errno.ENOENT), naming(path):
+                with ignoring(errno.ENOENT):
                     how = inode, number, session.caller, home
                     is_record = class_versions.is_record(path)
-                    await classes.set_class(session.client, *how, is_record=is_record)
+                    with naming(path):
+                        await classes.set_class(session.client, *how, is_record=is_record)
+                    is_secret = key_of(number) and not is_record
+                    if is_secret and await classes.is_with_masters(session.client, inode):
+                        raise _on_masters(path)
                     self._outcome.succeed()
             except Failure as failure:
                 failures.append(failure)
@@ -189,8 +195,9 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
     """Bring a tree into the form of its classes. Returns their numbers; None for the root.
 
     The numbers are those of shard 0. Each file whose data stays in another class is a failure in
-    `outcome`.
+    `outcome`, and so are snapshots and the trash if they keep encrypted files in plain text.
     """
+    path = await class_versions.real_path(session, path)
     top, names = await session.tree.find(path), set[str]()
     is_root = top.inode == session.client.root_inode
     parts = await _parts(session, (path, top), outcome)
@@ -213,10 +220,15 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
             for one in parts[shard]:
                 await applying.to_files(_walk(session.tree, one, outcome))
             await applying.to_files(_old_versions(session, versions, shard, outcome))
+        applying.name_plain_past(f"shard {shard}: " * (len(session.client.shards) > 1))
         await applying.warn_of_other_keys()
         names.update(name_of(known.classes, number).lower() for number in sorted(applying.numbers))
     everywhere = await classes.names(session.client)
     return None if is_root else {n for n, name in everywhere.items() if name.lower() in names}
+
+
+def _on_masters(path: bytes) -> Failure:
+    return Failure(Code.ERRNO, f"{quoted(path)}: {ON_MASTERS}", errno=errno.EBUSY)
 
 
 async def _encrypt_small_files(
@@ -226,11 +238,11 @@ async def _encrypt_small_files(
 
     async def encrypt(found: Found) -> None:
         try:
-            with ignoring(errno.ENOENT), naming(found[0]):
-                if not await classes.encrypt_contents(client, found[1].inode):
-                    raise Failure(
-                        Code.ERRNO, f"{quoted(found[0])}: {ON_MASTERS}", errno=errno.EBUSY
-                    )
+            with ignoring(errno.ENOENT):
+                with naming(found[0]):
+                    is_encrypted = await classes.encrypt_contents(client, found[1].inode)
+                if not is_encrypted:
+                    raise _on_masters(found[0])
         except Failure as failure:
             outcome.fail(failure)
 
@@ -256,6 +268,8 @@ class _Applying:
         self._outcome = outcome
         self._files = 0
         self._historic: tuple[int, ...] = ()
+        self._plain_snapshots: dict[bytes, None] = {}
+        self._plain_trash = False
         self.numbers: set[int] = set()  # the classes of the files
 
     async def to_everything(self, tops: list[Found]) -> None:
@@ -298,6 +312,8 @@ class _Applying:
 
     def _reasons(self, left: Unapplied) -> dict[int, str]:
         self._historic = left.historic
+        self._plain_snapshots |= dict.fromkeys(left.plain_snapshots)
+        self._plain_trash |= left.plain_trash
         reasons = dict.fromkeys(left.written, WRITTEN)
         for inode, number in left.shared:
             reasons[inode] = SHARED.format(name_of(self._known.classes, number))
@@ -305,6 +321,18 @@ class _Applying:
 
     def _fail(self, name: str, reason: str) -> None:
         self._outcome.fail(Failure(Code.ERRNO, f"{name}: {reason}", errno=errno.EBUSY))
+
+    def name_plain_past(self, label: str) -> None:
+        """Fail for all that keeps small files from before they were encrypted."""
+        places = []
+        if names := [quoted(name) for name in self._plain_snapshots if name]:
+            places.append(f"in snapshots; `dfs snapshot remove` these: {' '.join(names)}")
+        if b"" in self._plain_snapshots:
+            places.append("in a mark of the mirror; apply again when the mirror has caught up")
+        if self._plain_trash:
+            places.append("in the trash; remove them with `dfs trash empty`")
+        for place in places:
+            self._outcome.fail(Failure(Code.ERRNO, f"{label}{PLAIN} {place}", errno=errno.EBUSY))
 
     async def warn_of_other_keys(self) -> None:
         """Say where data of encrypted files may still lie without their key."""

@@ -6,20 +6,44 @@ the tree would leave them unencrypted, or under a key that is about to be destro
 
 from __future__ import annotations
 
-import posixpath
+import errno
 import re
+import stat
 
 from dfs.cli.target import CommandSession
-from dfs.client.tree import Tree
+from dfs.client.tree import LINKS_MAX, Tree
+from dfs.errors import os_failure, quoted
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.paths import join, parent_of
 
 BUCKETS = b"/.dfs-s3/buckets"
 _RECORD = re.compile(rb"/\.dfs-s3/(?!.*/versions/)", re.DOTALL)
 
 
+async def real_path(session: CommandSession, path: bytes) -> bytes:
+    """Return the path without symlinks, `.` and `..`, as the other functions here need it."""
+    await session.tree.find(path)
+    real, rest, links = b"/", path.split(b"/")[::-1], 0
+    while rest:
+        name = rest.pop()
+        if name == b"..":
+            real = parent_of(real)
+        elif name not in (b"", b"."):
+            found = await session.tree.find(join(real, name), follow=False)
+            if not stat.S_ISLNK(found.mode):
+                real = join(real, name)
+                continue
+            if (links := links + 1) > LINKS_MAX:
+                raise os_failure(errno.ELOOP, quoted(path))
+            target = await session.client.read_link(found.inode)
+            rest += target.split(b"/")[::-1]
+            real = b"/" if target.startswith(b"/") else real
+    return real
+
+
 def is_record(path: bytes) -> bool:
     """Whether the path is that of a service's record, and not of an old version beside them."""
-    return _RECORD.match(posixpath.normpath(b"/" + path.lstrip(b"/"))) is not None
+    return _RECORD.match(path) is not None
 
 
 async def directories(session: CommandSession, path: bytes) -> list[tuple[bytes, Attributes]]:

@@ -359,7 +359,7 @@ async def apply_command(session: CommandSession, path: str) -> int:
     Files of a class that never packs are unpacked. This takes a snapshot and removes it at once, so
     writers pause for a moment. The old copies leave the disks some minutes later. Only for / does
     it include what snapshots and the trash alone still hold. It fails for each file whose data
-    has to stay in another class.
+    has to stay in another class, and names the snapshots that keep encrypted files in plain text.
     """
     await classes.available(session.client)
     top, outcome = await in_cluster(session, path, "setting"), Outcome()

@@ -124,7 +124,10 @@ def _applies(
     """The user's former names count wherever a match takes a right away."""
     denies, excepts = statement.get("Effect") == "Deny", "NotPrincipal" in statement
     named = statement.get("NotPrincipal" if excepts else "Principal")
-    if _is_principal(named, identity, identity.former_names if denies != excepts else ()) == excepts:
+    if (
+        _is_principal(named, identity, identity.former_names if denies != excepts else ())
+        == excepts
+    ):
         return False
     if not _includes(statement, "Action", lambda wanted: matches(wanted, action, fold=True)):
         return False
