@@ -677,9 +677,9 @@ class Operations(pyfuse3.Operations):
 
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
-        await (rules := self._s3[ctx.uid != 0]).check(operation)
+        await self._s3[ctx.uid != 0].check(operation)
         try:
-            return await rules.marked(operation, await self._backend.perform(operation))
+            return await self._backend.perform(operation)
         except Failure as failure:
             if not callers.groups_may_help(ctx, operation.caller, failure):
                 raise
@@ -691,7 +691,7 @@ class Operations(pyfuse3.Operations):
         operation: MakeNode | MakeDirectory | MakeSymlink | MakeLink,
         ctx: Ctx,
     ) -> pyfuse3.EntryAttributes:
-        made = await self._perform(operation, ctx)
+        made = await self._s3[ctx.uid != 0].marked(operation, await self._perform(operation, ctx))
         assert isinstance(made, Attributes), made
         self._kernel_cache.restarts.note_done(ctx.pid)
         if isinstance(operation, MakeDirectory):

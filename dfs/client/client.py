@@ -434,7 +434,7 @@ class Client(Files):
         try:
             done = await self._perform_here(operation, session)
             if done is not None:
-                return await self._answer(done)
+                return await self._answer(done) if self.shared.sync else done
             perform = partial(self.shared.sessions.perform, operation, session=session)
             answer = await self.shared.quotas.patiently(perform)
         except Failure as failure:

@@ -39,6 +39,7 @@ from dfs.runtime import Buffer
 
 ENCRYPTS = b"trusted.dfs.encrypting-bucket"
 UNFINISHED = b"?"  # ends its value at the top of a bucket while the directories below are marked
+_ADDING = (Create, CreateSmallFile, MakeDirectory, MakeNode, MakeLink)
 
 
 class Source(Protocol):
@@ -79,17 +80,16 @@ class S3Rules:
 
     async def check(self, operation: Operation) -> None:
         """Check a change of names."""
-        match operation:
-            case Create() | CreateSmallFile() | MakeDirectory() | MakeNode() | MakeLink():
-                await self.check_adding(operation.parent)
-            case Unlink():
-                await self.check_removal(operation.parent, operation.name)
-            case Rename():
-                await self.check_removal(operation.parent, operation.name)
-                if operation.flags != RenameFlags.NOREPLACE:
-                    await self.check_removal(operation.new_parent, operation.new_name)
-                if operation.parent != operation.new_parent and not self._for_backups:
-                    await self._check_crossing(operation)
+        if type(operation) is Unlink:
+            await self.check_removal(operation.parent, operation.name)
+        elif type(operation) is Rename:
+            await self.check_removal(operation.parent, operation.name)
+            if operation.flags != RenameFlags.NOREPLACE:
+                await self.check_removal(operation.new_parent, operation.new_name)
+            if operation.parent != operation.new_parent and not self._for_backups:
+                await self._check_crossing(operation)
+        elif not self._for_backups and isinstance(operation, _ADDING):
+            await self.check_adding(operation.parent)
 
     async def marked(self, operation: Operation, answer: Answer) -> Answer:
         """Pass `ENCRYPTS` on to a directory that a backup has made."""
@@ -105,7 +105,11 @@ class S3Rules:
             raise _only_s3("the bucket encrypts by default, so upload through S3")
 
     async def check_removal(self, directory: int, name: bytes) -> None:
-        if not name.startswith(HIDDEN) and (inode := await self._inode_at(directory, name)):
+        if name.startswith(HIDDEN):
+            return
+        if (inode := self._source.known_name(directory, name)) is None:
+            inode = await self._inode_at(directory, name)
+        if inode and self._source.known_xattr(inode, RECORD) != b"":  # few files are objects
             await self.check_version(inode)
 
     async def check_version(self, inode: int) -> None:

@@ -62,7 +62,7 @@ _USE = struct.Struct(
 )  # nlink, size_bytes, contents, blocks and quota of `_INODE`
 # `nlink` and `quota` of an encoded inode. Much faster than decoding it.
 links_and_quota = struct.Struct(f">{_LINKS_AT}xI{_QUOTA_AT - _LINKS_AT - _U32.size}xQ").unpack_from
-_ENTRY = struct.Struct(">BQQ")
+_ENTRY, _ENTRY_FIELDS = struct.Struct(">BQQ"), struct.Struct(">xQQ")
 _INDEXED = struct.Struct(">BQ")
 _CONTENTS = struct.Struct(">BQ")
 _EXTENT = struct.Struct(">B2QiH")
@@ -340,9 +340,9 @@ def encode_entry(inode: int, cookie: int) -> bytes:
 
 def decode_entry(value: bytes) -> tuple[int, int]:
     """(inode, cookie)."""
-    check_format(value, "dentries")
-    _, inode, cookie = _ENTRY.unpack(value)
-    return inode, cookie
+    if value[0] != FORMAT:
+        check_format(value, "dentries")
+    return _ENTRY_FIELDS.unpack(value)
 
 
 def cookies_of(values: Sequence[bytes]) -> list[int]:

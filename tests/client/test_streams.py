@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import gc
 import sys
+import weakref
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.config import ChunkserverLimits, ClientLimits
@@ -65,6 +67,28 @@ def test_data_that_was_sent_is_freed_without_the_garbage_collector(tmp_path: Pat
                 await file.write(0, data)
                 await file.sync()
                 assert sys.getrefcount(data) == references
+            finally:
+                gc.enable()
+
+    play(tmp_path, main, masters=1)
+
+
+@pytest.mark.parametrize("size", [0, 100])
+def test_a_small_file_leaves_nothing_to_the_garbage_collector(tmp_path: Path, size: int) -> None:
+    """A cycle in each file makes a mount a third slower at creating them."""
+
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            gc.disable()
+            try:
+                file = await create(client)
+                writes = weakref.ref(file._state._writes)
+                await file.write(0, pattern(size))
+                await file.sync()
+                await file.close()
+                del file
+                await client.env.clock.sleep(2 * client.shared.limits.write_behind_s)
+                assert writes() is None
             finally:
                 gc.enable()
 

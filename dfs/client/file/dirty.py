@@ -176,9 +176,11 @@ class DirtyBuffer:
 
     def oldest(self) -> int:
         """Return the number of the oldest unfinished write; beyond the newest when all are."""
+        if not (self._slots or self._in_flight):
+            return self.writes + 1
         oldest = [p.oldest for packets in self._in_flight.values() for p in packets]
         oldest += [slot.oldest for slot in islice(self._slots.values(), 1)]  # in their order
-        return min(oldest, default=self.writes + 1)
+        return min(oldest)
 
     def chunks(self) -> list[int]:
         """Return the indexes of the chunks with data held here."""

@@ -108,9 +108,15 @@ class FileReader:
         self._inode = inode
         self._locations = locations
         self._overlay = overlay
-        self._chunks = ChunkReader(shared, locations, uses_disk_cache=True)
+        self._has_chunk_reader = False
         self._fetches: dict[int, _Fetch] = {}  # by slot; later readers may wait for them, too
         self._is_left = False
+
+    @cached_property
+    def _chunks(self) -> ChunkReader:
+        """Small files, and those that are only written, never need one."""
+        self._has_chunk_reader = True
+        return ChunkReader(self._shared, self._locations, uses_disk_cache=True)
 
     async def read(self, ahead: ReadAhead, start: int, stop: int, size_bytes: int) -> Buffer:
         """Return bytes [start, stop) of a file that has `size_bytes`. Raises Failure."""
@@ -184,12 +190,14 @@ class FileReader:
         """The file is closed and sees no more writes: cache nothing that is still fetched."""
         self._is_left = True
         self._fetches.clear()
-        self._chunks.leave()
+        if self._has_chunk_reader:
+            self._chunks.leave()
 
     def invalidate(self) -> None:
         """All of the file's data may have changed."""
         self._fetches.clear()
-        self._chunks.leave()
+        if self._has_chunk_reader:
+            self._chunks.leave()
         self._shared.cache.drop(self._inode)
 
     async def _piece(self, slot: int, start: int, stop: int, size_bytes: int) -> Buffer:

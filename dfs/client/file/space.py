@@ -11,7 +11,7 @@ import math
 from collections.abc import Awaitable, Callable
 
 from dfs.client.chunks.packet import Packet
-from dfs.client.file.dirty import UNKNOWN_WRITE
+from dfs.client.file.dirty import UNKNOWN_WRITE, DirtyBuffer
 from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
@@ -22,15 +22,20 @@ AGAIN_S = 1.0  # between two attempts of data that waits for space
 class FileSpace:
     """The lack of space, as one open file meets it."""
 
-    __slots__ = ("_shared", "accepted", "is_refusable", "refusal", "stuck", "undecided")
+    __slots__ = ("_dirty", "_shared", "accepted", "is_refusable", "refusal", "stuck", "undecided")
 
-    def __init__(self, shared: Shared) -> None:
-        self._shared = shared
+    def __init__(self, shared: Shared, dirty: DirtyBuffer) -> None:
+        self._shared, self._dirty = shared, dirty
         self.accepted = 0  # number of the newest accepted write
         self.is_refusable = False  # whether the writes that are put now are not accepted yet
         self.refusal: Failure | None = None  # the latest
         self.stuck = 0  # messages that wait
         self.undecided = UNKNOWN_WRITE  # from that number on, writes may still be refused
+
+    def oldest_open(self) -> int:
+        """Return the number of the oldest write that is unfinished, or may still be refused."""
+        oldest, is_stored = self._dirty.oldest(), not self._dirty and self.refusal is None
+        return oldest if is_stored else min(oldest, self.undecided)
 
     def is_lacking(self, failure: Failure) -> bool:
         """Whether the failure is one for which data waits, or a write is refused."""

@@ -77,7 +77,8 @@ class WriteBack:
         self._unsynced, self._errors = history.unsynced, history.errors
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
-        self._uncommitted = Uncommitted(self._oldest_open)
+        self._space = FileSpace(shared, self._dirty)
+        self._uncommitted = Uncommitted(self._space.oldest_open)
         self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
         self._committing_end: int | None = None  # of the file with the commit in progress, if any
@@ -99,7 +100,6 @@ class WriteBack:
         self._may_batch = True  # nothing was sent yet, and nobody has waited for data
         self._is_batched = False  # the first packet is with `WriteBatches`; later ones wait for it
         self._abandoned = self._is_left = False
-        self._space = FileSpace(shared)
         # Writes about to be put here; not 0: the file is not a small one any more.
         self.expected = 0
 
@@ -227,11 +227,6 @@ class WriteBack:
                 self._journaled.remove(write)
                 self.session.journal.drop(write)
             raise copy_of(self._space.refusal)
-
-    def _oldest_open(self) -> int:
-        """Return the number of the oldest write that is unfinished, or may still be refused."""
-        oldest, is_stored = self._dirty.oldest(), not self._dirty and self._space.refusal is None
-        return oldest if is_stored else min(oldest, self._space.undecided)
 
     def drop_stuck(self) -> None:
         """The file is about to be removed or emptied. Drop the data that waits for space."""
@@ -691,7 +686,7 @@ class WriteBack:
         `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
-            below = self._oldest_open()
+            below = self._space.oldest_open()
             end = self._uncommitted.take(0 if self._locations.has_news else self._time_committed)
             if end is None:
                 self._cover(below)

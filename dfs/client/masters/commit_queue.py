@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 import trio
+from msgspec.structs import replace
 
 from dfs.client.masters.merging import merged
 from dfs.client.replay.journal import Change, Journal
@@ -101,7 +102,7 @@ class CommitQueue:
         if both is not None:
             numbered = both
             before = self._waiting.pop()
-            entry = before.entry and before.entry._replace(numbered=both)
+            entry = before.entry and replace(before.entry, numbered=both)
             self._bytes -= before.size_bytes
             self.added -= 1  # a task that waits for it waits for both now
             self._on_over(before.inodes)

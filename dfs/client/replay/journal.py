@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from dfs.client.rows.cache import HeldRows
 from dfs.messages import operations as ops
 from dfs.messages.chunks import Clearing
@@ -28,6 +30,7 @@ from dfs.runtime.network import Buffer
 
 ENTRY_BYTES = 256  # what an entry costs besides its data
 UNKNOWN_VERSION = -1  # no file has it, so the file counts as changed by others
+_MAKING = frozenset({ops.Create, ops.MakeDirectory, ops.MakeSymlink, ops.MakeNode})
 
 Found = tuple[Inode | None, ...]  # rows that an operation has found: see `found_by`
 
@@ -49,7 +52,7 @@ class Write:
     covered_by: float = math.inf  # it is part of the file when so many changes are committed
 
 
-class Change(NamedTuple):
+class Change(Struct, gc=False):
     """A change of the commit queue. `noted` are the files in `found` with a deferred size."""
 
     numbered: Numbered
@@ -70,15 +73,14 @@ class Origin(NamedTuple):
 
 def found_by(operation: ops.Operation, held: HeldRows) -> Found:
     """Return the inodes that an operation removes, moves, replaces or changes, as they are."""
-    match operation:
-        case ops.Create() | ops.MakeDirectory() | ops.MakeSymlink() | ops.MakeNode():
-            return ()
-        case ops.Unlink() | ops.RemoveDirectory():
-            return (held.record(held.lead(operation.parent, operation.name) or 0),)
-        case ops.Rename():
-            source = held.lead(operation.parent, operation.name)
-            target = held.lead(operation.new_parent, operation.new_name)
-            return held.record(source or 0), held.record(target or 0)
+    if type(operation) in _MAKING:
+        return ()
+    if type(operation) is ops.Rename:
+        source = held.lead(operation.parent, operation.name)
+        target = held.lead(operation.new_parent, operation.new_name)
+        return held.record(source or 0), held.record(target) if target else None
+    if type(operation) is ops.Unlink or type(operation) is ops.RemoveDirectory:
+        return (held.record(held.lead(operation.parent, operation.name) or 0),)
     return (held.record(getattr(operation, "inode", 0)),)
 
 
@@ -181,7 +183,7 @@ class Journal:
             noted = tuple(row.number for row in found if row and row.number in versions.noted)
         if found and (before := found[0]) is not None:
             for after in touched:
-                if after.number == before.number:
+                if after.number == before.number and after.data_version != before.data_version:
                     versions.note(operation, after.number, after.data_version - before.data_version)
         return Change(numbered, found, noted)
 

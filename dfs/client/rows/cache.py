@@ -96,7 +96,7 @@ class Names:
     def find(self, name: bytes) -> bytes | None:
         """The dentry; NO_NAME if the name does not exist; None if that is not known."""
         entry = self.entries.get(name)
-        if entry is None and self.whole and name not in self.unsure:
+        if entry is None and self.ends and not self.listed_from and name not in self.unsure:
             return NO_NAME
         return entry
 
@@ -236,9 +236,13 @@ class Known:
 
     def decoded(self, number: int) -> Inode | None:
         """Like `inode`, before a change, which looks at the row several times. It stays decoded."""
-        if self.row and isinstance(self.row, bytes):
-            self.row = Inode.decode(number, self.row)
-        return self.row if isinstance(self.row, Inode) else None
+        row = self.row
+        if not isinstance(row, bytes):
+            return row
+        if not row:
+            return None
+        self.row = row = Inode.decode(number, row)
+        return row
 
 
 UNKNOWN = Known()  # of an inode that is not here; only to be read
@@ -486,18 +490,16 @@ class HeldRows:
 
     def lead(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to; 0 if there is none; None if that is not known."""
-        entry = self.find_name(directory, name)
-        if entry is None:
+        names = self._inodes.get(directory, UNKNOWN).names
+        if names is None or (entry := names.entries.get(name) or names.find(name)) is None:
             return None
         self._inodes.move_to_end(directory)
         return decode_entry(entry)[0] if entry else 0
 
     def class_at(self, directory: int, name: bytes) -> int | None:
         """The storage class of what has the name; 0 if nothing has; None if that is not known."""
-        entry = self.find_name(directory, name)
-        if not entry:
-            return None if entry is None else 0
-        number = decode_entry(entry)[0]
+        if not (number := self.lead(directory, name)):
+            return number
         row = self._inodes.get(number, UNKNOWN).decoded(number)
         return None if row is None else row.storage_class
 
@@ -530,7 +532,11 @@ class HeldRows:
             if value and (child := self._inodes.get(decode_entry(value)[0])):
                 child.directory, child.name = directory, name
             if self.most_bytes:
-                self._weigh(self._inodes[key_number(row_key)], (row_key,))
+                self._weigh(self._inodes[directory], (row_key,))
+        if SYMLINKS in changes or CONTENTS in changes or XATTRS in changes:
+            self._change_values(changes)
+
+    def _change_values(self, changes: Changes) -> None:
         for row_key, value in changes.get(SYMLINKS, {}).items():
             self._inodes[key_number(row_key)].target = value or b""
         for row_key, value in changes.get(CONTENTS, {}).items():

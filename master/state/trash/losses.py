@@ -72,7 +72,7 @@ LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with anot
 BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
 BACKDATED_MAX_NS = 600 * 10**9  # for what a credential loses
 BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
-_OPENING = (SetAttributes, SetXattr, RemoveXattr, Rename, RestoreName)
+_OPENING = (SetAttributes, SetXattr, RemoveXattr, RestoreName)
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 _Left = tuple[bytes, int, int]  # a key of `dentries`, with the inode and the cookie that it had
@@ -82,7 +82,7 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
     if transaction.level < LEVEL or type(transaction.operation) in CREATING:
         return
-    if type(transaction.operation) in _OPENING and transaction.level >= CLOSED_PAST:
+    if transaction.level >= CLOSED_PAST and _may_open(transaction.operation):
         openings.follow(transaction.tables, changes, _lost_ns(transaction) or transaction.now_ns)
     keeps_sizes = type(transaction.operation) in (Unlink, Rename)
     emptied = [] if keeps_sizes else _emptied(transaction, changes)
@@ -90,6 +90,13 @@ def follow(transaction: Transaction, changes: Changes) -> None:
         _follow_names(transaction, changes)
     for before in emptied:
         _lose_contents(transaction, changes, before)
+
+
+def _may_open(operation: object) -> bool:
+    """Whether the operation can change who reaches a directory."""
+    if type(operation) is Rename:
+        return operation.parent != operation.new_parent
+    return type(operation) in _OPENING
 
 
 def _follow_names(transaction: Transaction, changes: Changes) -> None:
