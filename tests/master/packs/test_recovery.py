@@ -601,3 +601,29 @@ def test_status_shows_what_was_erased_after_the_dump(tmp_path, how: str) -> None
             assert "UNREADABLE" not in [one.code for one in (await p.health()).problems]
 
     simulate(tmp_path, 3, scenario)
+
+
+@pytest.mark.parametrize("had_key", [False, True], ids=["got a key since", "lost its key since"])
+def test_adopted_replicas_end_with_the_key_of_the_dumps_class(tmp_path, had_key) -> None:
+    async def scenario(p: Packs) -> None:
+        p.put_key("secret")
+        secret = (await p.create("secret", key="secret", after_s=NEVER)).number
+        plain, data = (await p.change(after_s=NEVER)).number, content(1, 70_000)
+        await p.set_class(secret if had_key else plain)
+        await p.write(b"f", data, sync=True)
+        dump = await dumped(p)
+        await p.set_class(plain if had_key else secret, b"f")
+        await p.apply()
+        assert (p.is_on_disks(data[:30]), p.packs()) == (had_key, [])
+        async with recovering(p, dump):
+            await p.check()
+            await end(p)
+            await settle(p)
+            await p.apply()
+            assert p.is_on_disks(data[:30]) != had_key
+            if not had_key:
+                p.remove_key("secret")
+                await p.world.clock.sleep(12)
+            await p.check()
+
+    simulate(tmp_path, 3, scenario)
