@@ -489,9 +489,9 @@ class Mounting:
         operations, clock = self.operations, self._env.clock
         with clock.move_on_after(self._config.stop_timeout_s):
             while True:
-                begun = operations.writes_begun
+                begun = operations.writes.begun
                 await clock.sleep(self._config.quiet_s)
-                if operations.writes_begun == begun == operations.writes_ended:
+                if operations.writes.begun == begun == operations.writes.ended:
                     return
 
     async def _hand_over(self) -> None:

@@ -31,6 +31,7 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 from dfs.client import Client
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
+from dfs.files.encrypted import RECORD
 from dfs.files.s3_rules import S3Rules
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
@@ -53,6 +54,7 @@ from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.namespace.snapshot_inodes import HISTORY
 from dfs.runtime import Buffer
 from fuse import callers
+from fuse._ciphertext import CiphertextCopies
 from fuse._coherence.files import CachedFile
 from fuse._coherence.floods import Origin
 from fuse._coherence.notices import BARRIER_NAME, OWN_HANDLE
@@ -135,7 +137,9 @@ class Operations(pyfuse3.Operations):
         self.waiting = Waiting()
         self.locks = MountLocks(backend, self._handles, self._files, self.waiting)
         self._credentials = SetIdCredentials(backend)
-        self.space = MountSpace(backend, self._handles, kernel_cache, self._credentials, sync=sync)
+        self._copies = CiphertextCopies(backend)
+        guards = self._credentials, self._copies
+        self.space = MountSpace(backend, self._handles, kernel_cache, *guards, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
@@ -149,21 +153,13 @@ class Operations(pyfuse3.Operations):
         kernel_cache.restarts.request = self.waiting.current
         self._nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
         self.writes = Writes(
-            self._pages, self._sizes, self._xattrs, self._credentials, self.waiting, sync=sync
+            self._pages, self._sizes, self._xattrs, *guards, self.waiting, sync=sync
         )
 
     def _last_writer_left(self, inode: int) -> None:
         self._xattrs.invalidate_capability(inode)
         if file := self._files.get(inode):
             file.calls.note_no_writers()
-
-    @property
-    def writes_begun(self) -> int:
-        return self.writes.begun
-
-    @property
-    def writes_ended(self) -> int:
-        return self.writes.ended
 
     def init(self) -> None:
         """The session with the kernel has begun. Requests follow."""
@@ -772,6 +768,8 @@ class Operations(pyfuse3.Operations):
         try:
             check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
             await self._s3[ctx.uid != 0].check_opening(file, writes=write or truncates)
+            if not ctx.uid and self._backend.known_xattr(inode, RECORD) != b"":
+                await self._copies.opened(file, ctx.pid)
             if truncates:
                 await self._files.settle(inode)
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)

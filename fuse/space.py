@@ -12,6 +12,7 @@ from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import SetAttributes
+from fuse._ciphertext import CiphertextCopies
 from fuse._coherence.leases import lease_of
 from fuse.backend import Backend
 from fuse.calls import caller_of_request, pid_of_caller
@@ -47,11 +48,13 @@ class MountSpace:
         handles: Handles,
         kernel_cache: KernelCache,
         credentials: SetIdCredentials,
+        copies: CiphertextCopies,
         *,
         sync: bool = False,
     ) -> None:
         self._handles, self._kernel_cache, self._sync = handles, kernel_cache, sync
         self._backend, self._credentials, self._files = backend, credentials, kernel_cache.files
+        self._copies = copies
 
     def fallocate(
         self, inode: int, handle: int, mode: int, offset: int, length_bytes: int
@@ -135,6 +138,8 @@ class MountSpace:
         from_file, file = self._handles.get(source).file, self._handles.get(handle).file
         await self._files.settle(from_file.inode)
         await self._files.settle(file.inode)
+        if self._copies.has_notes and place[:2] == (0, 0):
+            await self._copies.sharing(from_file, file.inode)
         done = await file.clone(from_file, *place, caller, least_bytes=SHARED_FROM_BYTES)
         if done is None:
             raise os_failure(errno.EOPNOTSUPP, f"inode {file.inode}: its data has to be copied")

@@ -15,6 +15,7 @@ import pyfuse3
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
 from dfs.namespace.flags import APPEND
+from fuse._ciphertext import CiphertextCopies
 from fuse._coherence.leases import lease_of
 from fuse._coherence.pages import Pages
 from fuse._coherence.ranges import ALL, END, Range
@@ -36,12 +37,14 @@ class Writes:
         sizes: Sizes,
         xattrs: Xattrs,
         credentials: SetIdCredentials,
+        copies: CiphertextCopies,
         waiting: Waiting,
         *,
         sync: bool,
     ) -> None:
         self._pages, self._sizes, self._xattrs = pages, sizes, xattrs
         self._credentials, self.waiting, self._sync = credentials, waiting, sync
+        self._copies = copies
         self.runs = Runs(self._permits_run)
         self.runs.on_questions = self._note_questions
         self.begun = self.ended = 0  # outside of runs
@@ -59,7 +62,9 @@ class Writes:
         writer = self._credentials.whole(handle.file.inode, writer)
         pid, stop = pid_of_caller(), off + len(buf)
         try:
-            if flags & os.O_APPEND and handle.is_direct and lease_of(handle.file).ends_at(off):
+            if self._copies.has_notes and not off and self._copies.record_for(buf, pid):
+                is_plain = False
+            elif flags & os.O_APPEND and handle.is_direct and lease_of(handle.file).ends_at(off):
                 is_plain = self._is_plain(handle, flags & ~os.O_APPEND, (off, END))
             else:
                 is_plain = self._is_plain(handle, flags, (off, stop))
@@ -116,7 +121,7 @@ class Writes:
                 writer,
                 appends=bool(flags & os.O_APPEND),
                 pid=pid,
-                prepare=partial(self._prepare, handle),
+                prepare=partial(self._prepare, handle, b"" if off else buf, pid),
             )
             if self._must_sync(handle, flags):
                 await handle.file.sync()
@@ -124,10 +129,12 @@ class Writes:
             self._sizes.end_write(inode)
             self.ended += 1
 
-    async def _prepare(self, handle: Handle) -> None:
-        """This client owns the file now, and is about to write."""
+    async def _prepare(self, handle: Handle, begin: bytes, pid: int) -> None:
+        """This client owns the file now, and is about to write. `begin`: at its start."""
         await self._sizes.note_turn(handle.file)
         await self._xattrs.lose_capability(handle.file.inode)
+        if self._copies.has_notes and begin:
+            await self._copies.beginning(handle.file.inode, begin, pid)
 
     async def _write_back(self, handle: Handle, off: int, buf: bytes) -> None:
         """Write pages that were changed through a mapping. No program waits for this request."""

@@ -17,6 +17,7 @@ from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.store.files import RECORD
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes, SetXattr
+from fuse._ciphertext import CERTAIN_BYTES
 from tests.gateway.s3.conftest import USERS, Client, Site
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.support.s3_payloads import DATA, WAYS, to_read
@@ -217,24 +218,45 @@ def test_copies_and_backups_of_a_mount(site: Site, alice: Client, bucket: str, w
 
 @pytest.mark.mount
 def test_a_mount_spoils_no_object(site: Site, alice: Client, bucket: str) -> None:
+    alice.put_object(Bucket=bucket, Key="plain", Body=DATA)
     default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
     alice.put_bucket_encryption(
         Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [default]}
     )
     alice.put_object(Bucket=bucket, Key="k", Body=DATA)
     alice.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-    alice.put_object(Bucket=bucket, Key="v", Body=DATA)
+    for key in "v", "d/v":
+        alice.put_object(Bucket=bucket, Key=key, Body=DATA)
 
     def refuses(line: str, uid: int) -> bool:
         top = site.mount / "s3" / bucket
         done = subprocess.run(line, shell=True, cwd=top, user=uid, capture_output=True)
         return b"Operation not permitted" in done.stderr
 
-    of_all = "echo more >>k", "echo new >v", "rm v", "mv v w", "mv k v"
-    for line in (*of_all, "cat k", "echo plain >new", "mkdir new"):
+    of_all = "echo more >>k", "echo new >v", "rm v", "mv v w", "mv k v", "mv d e"
+    for line in (*of_all, "cat k", "echo more >>plain", "echo plain >new", "mkdir new"):
         assert refuses(line, USERS["alice"]), line
     assert all(refuses(line, 0) for line in of_all)
     assert not refuses("mkdir -m 777 restored", 0)
     assert refuses("echo plain >restored/new", USERS["alice"])
     for key in "kv":
         assert alice.get_object(Bucket=bucket, Key=key)["Body"].read() == DATA
+
+
+@pytest.mark.mount
+@pytest.mark.parametrize("size_bytes", [3, 5_000, 5 << 20])
+def test_roots_copy_without_attributes_is_not_served_as_ciphertext(
+    site: Site, alice: Client, bucket: str, tmp_path: Path, size_bytes: int
+) -> None:
+    data = hashlib.shake_256(b"plain").digest(size_bytes)
+    alice.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    alice.put_object(Bucket=bucket, Key="k", Body=data, **WAYS["ours"])
+    lines = {"cp": "cp k cp", "dd": "dd if=k of=dd status=none", "over": "echo 1 >over; cp k over"}
+    if size_bytes >= CERTAIN_BYTES:
+        lines |= {"piped": "cat k | cat >piped", "back": f"cp k {tmp_path}; cp {tmp_path}/k back"}
+    for key, line in lines.items():
+        subprocess.run(line, shell=True, cwd=site.mount / "s3" / bucket, check=True)
+        assert alice.get_object(Bucket=bucket, Key=key)["Body"].read() == data, key
+        alice.delete_object(Bucket=bucket, Key=key)
+    (site.mount / "s3" / bucket / "plain").write_bytes(data)
+    assert alice.get_object(Bucket=bucket, Key="plain")["Body"].read() == data
