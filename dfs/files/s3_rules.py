@@ -1,10 +1,12 @@
 """What only S3 may do with the files of a bucket. Mounts, gateways and commands all ask here.
 
 - The current version of an object is the file itself, and only S3 keeps it when it is replaced. So
-  nobody else changes its bytes or takes its name away.
+  nobody else changes its bytes or takes its name away, which a rename of a directory on its key
+  would do, too. Such directories have the attribute `HAS_VERSIONS`.
 - Only S3 decrypts. So nobody else reads an encrypted object, or writes into it.
 - Only S3 encrypts. So nobody else adds files to a bucket that encrypts by default. Each directory
   of such a bucket has the attribute `ENCRYPTS`, so that no check needs a lease on what lies above.
+  So has each file that is still plain, and nobody writes more into it.
 
 Root on a mount makes and restores backups. It reads ciphertext, adds files, and changes copies of
 objects, but not the files that S3 itself has written.
@@ -15,13 +17,15 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from contextlib import aclosing
 from typing import Protocol
 
+from dfs.client.paging import entries_of
 from dfs.errors import ONLY_S3, Code, Failure, ignoring
 from dfs.files.encrypted import RECORD, Record, decode, has_ciphertext, is_as_recorded
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.messages.metadata import Answer
+from dfs.messages.metadata import Answer, DirectoryPage
 from dfs.messages.operations import (
     Create,
     CreateSmallFile,
@@ -37,6 +41,7 @@ from dfs.messages.operations import (
 from dfs.namespace.paths import HIDDEN
 from dfs.runtime import Buffer
 
+HAS_VERSIONS = b"trusted.dfs.has-versions"
 ENCRYPTS = b"trusted.dfs.encrypting-bucket"
 UNFINISHED = b"?"  # ends its value at the top of a bucket while the directories below are marked
 _ADDING = (Create, CreateSmallFile, MakeDirectory, MakeNode, MakeLink)
@@ -52,6 +57,8 @@ class Source(Protocol):
     async def lookup(self, parent: int, name: bytes) -> Attributes: ...
 
     async def attributes(self, inode: int) -> Attributes: ...
+
+    async def read_directory(self, inode: int, cookie: int, /, limit: int) -> DirectoryPage: ...
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes: ...
 
@@ -113,19 +120,22 @@ class S3Rules:
             await self.check_version(inode)
 
     async def check_version(self, inode: int) -> None:
-        """Refuse a file that is a version of an object."""
-        record = await self._record(inode)
-        if not record.id or not stat.S_ISREG((file := await self._source.attributes(inode)).mode):
+        """Refuse a file that is a version of an object, or a directory with one below it."""
+        if not await self._attribute(inode, RECORD):
             return
-        if _is_intact(record, file) and await self._may_exist(record.bucket):
+        if await self._is_version(inode):
             raise _only_s3("it is a version of an object, so change or remove it through S3")
+        if await self._has_versions(inode):
+            raise _only_s3("it has versions of objects, so move or remove them through S3")
 
     async def check_writing(self, inode: int) -> None:
         """Check a change of a file's bytes."""
-        await self.check_version(inode)
-        record = await self._record(inode)
-        if record.sealed is not None and _is_intact(record, await self._source.attributes(inode)):
-            raise _only_s3("it is encrypted by S3, so replace it as a whole")
+        if await self._attribute(inode, RECORD):
+            await self.check_version(inode)
+            record = await self._record(inode)
+            if record.sealed and _is_intact(record, await self._source.attributes(inode)):
+                raise _only_s3("it is encrypted by S3, so replace it as a whole")
+        await self.check_adding(inode)
 
     async def check_opening(self, file: Opened, *, writes: bool) -> None:
         """For mounts. The other ways in read through `dfs.files.content.Version`."""
@@ -136,8 +146,28 @@ class S3Rules:
         if record and await has_ciphertext(record, file.attributes, file.read):
             raise _only_s3("it is encrypted by S3, so download it through S3")
 
+    async def _is_version(self, inode: int) -> bool:
+        record = await self._record(inode)
+        if not record.id or not stat.S_ISREG((file := await self._source.attributes(inode)).mode):
+            return False
+        return _is_intact(record, file) and await self._may_exist(record.bucket)
+
+    async def _has_versions(self, top: int) -> bool:
+        waiting = [top]
+        while waiting:
+            if not await self._attribute(directory := waiting.pop(), HAS_VERSIONS):
+                continue
+            async with aclosing(entries_of(self._source, directory)) as entries:
+                async for entry in entries:
+                    with ignoring(errno.ENOENT):  # it was removed meanwhile
+                        if stat.S_ISDIR(entry.attributes.mode):
+                            waiting.append(entry.attributes.inode)
+                        elif await self._is_version(entry.attributes.inode):
+                            return True
+        return False
+
     async def _check_crossing(self, move: Rename) -> None:
-        """Nothing enters a bucket that encrypts, and no directory leaves it with its mark."""
+        """Nothing enters a bucket that encrypts, and nothing leaves it with its mark."""
         old, new = [await self._attribute(at, ENCRYPTS) for at in (move.parent, move.new_parent)]
         if bool(old) == bool(new):
             return

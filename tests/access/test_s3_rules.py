@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -10,6 +11,7 @@ from dfs.client import snapshots
 from dfs.client.tree import Tree
 from dfs.errors import ONLY_S3, Failure
 from dfs.files.s3_rules import ENCRYPTS
+from dfs.gateway.s3.store import _versioned
 from dfs.library.access import Access
 from dfs.library.backend import OpenFlags
 from dfs.library.cluster import ClusterBackend
@@ -65,6 +67,35 @@ async def test_only_s3_destroys_a_version(rig):
     await ann.good("DELETE", "content/s3/box/other")
 
 
+@pytest.mark.parametrize("made_by", ["S3", "a mount", "an earlier release"])
+@simulated
+async def test_no_rename_of_a_directory_moves_a_version(rig, monkeypatch, made_by):
+    await rig.do("PUT", "/box?versioning", VERSIONED)
+    fs, ann = library(rig), await rig.site.user(ANN, directory=1)
+    if made_by != "S3":
+        await rig.site.folder(ANN, "/s3/box/a")
+        await rig.site.folder(ANN, "/s3/box/a/b")
+    with monkeypatch.context() as patch:
+        if made_by == "an earlier release":
+            patch.setattr(_versioned, "mark_path", AsyncMock())
+        id_ = (await rig.do("PUT", "/box/a/b/k", b"first")).headers["x-amz-version-id"]
+    if made_by == "an earlier release":
+        await rig.buckets.repair()
+    await rig.site.put(ANN, "/s3/box/a/other", b"no version")
+    await refuse(
+        lambda: fs.rename(b"/s3/box/a", b"/s3/box/c", replace=False),
+        lambda: fs.rename(b"/s3/box/a/b", b"/out", replace=False),
+    )
+    folder = (await ann.good("GET", "files?path=/s3/box/a"))["file_id"]
+    assert (await ann.ask("PATCH", f"files/{folder}", {"file_name": "c"})).status == 403
+    moved = await ann.ask("MOVE", "/dav/s3/box/a", destination="/dav/s3/box/c")
+    assert moved.status == 403
+    await fs.rename(b"/s3/box", b"/s3/moved", replace=False)  # no key changes
+    assert (await rig.do("GET", f"/box/a/b/k?versionId={id_}")).body == b"first"
+    await rig.do("DELETE", "/box/a/b/k")
+    await fs.rename(b"/s3/moved/a", b"/s3/moved/c", replace=False)
+
+
 @simulated
 async def test_a_version_id_ends_if_an_older_client_changes_its_bytes(rig):
     await rig.do("PUT", "/box?versioning", VERSIONED)
@@ -98,6 +129,7 @@ async def test_only_s3_adds_files_to_a_bucket_that_encrypts(rig):
     fs, ann = library(rig), await rig.site.user(ANN, directory=1)
     await refuse(
         lambda: fs.open(b"/s3/box/new/k", OpenFlags(writes=True)),
+        lambda: fs.open(b"/s3/box/old/k", OpenFlags(writes=True)),
         lambda: fs.open(b"/s3/box/added", OpenFlags(writes=True, creates=True)),
         lambda: fs.mkdir(b"/s3/box/added"),
         lambda: fs.rename(b"/outside", b"/s3/box/old/added", replace=False),
@@ -110,6 +142,17 @@ async def test_only_s3_adds_files_to_a_bucket_that_encrypts(rig):
     await rig.do("DELETE", "/box?encryption")
     for path in ("added", "old/added", "new/added"):
         await ann.good("PUT", f"content/s3/box/{path}", b"plain")
+    await (await fs.open(b"/s3/box/old/k", OpenFlags(writes=True))).close()
+
+
+@simulated
+async def test_a_plain_version_that_comes_back_takes_no_more_plain_text(rig):
+    await rig.do("PUT", "/box/k", b"plain")
+    await rig.do("PUT", "/box?versioning", VERSIONED)
+    await rig.do("PUT", "/box?encryption", ENCRYPTING)
+    id_ = (await rig.do("PUT", "/box/k", b"encrypted")).headers["x-amz-version-id"]
+    await rig.do("DELETE", f"/box/k?versionId={id_}")
+    await refuse(lambda: library(rig).open(b"/s3/box/k", OpenFlags(writes=True)))
 
 
 @simulated

@@ -14,6 +14,7 @@ CHANGES = {
     "write": lambda device: device.write("d/k", b"changed"),
     "remove": lambda device: device.remove("d/k"),
     "rename": lambda device: device.move("d/k", "d/l"),
+    "rename its folder": lambda device: device.move("d", "e"),
 }
 
 

@@ -1,4 +1,4 @@
-"""Marks the directories of a bucket that encrypts by default, for `dfs.files.s3_rules`.
+"""Marks directories and plain files in a bucket that encrypts by default, for `dfs.files.s3_rules`.
 
 The mark's value is the bucket's name. While a walk sets or removes marks, that of the top has
 `UNFINISHED` behind it, so that the hourly repair completes an interrupted one.
@@ -10,11 +10,13 @@ import errno
 import stat
 
 from dfs.errors import ignoring
+from dfs.files.encrypted import decode, is_as_recorded
 from dfs.files.s3_rules import ENCRYPTS, UNFINISHED
 from dfs.files.user_files import attribute_of
 from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr, SetXattr
+from dfs.namespace.queries import Listed
 
 CONFIGURATION = "ServerSideEncryptionConfiguration"
 # The directory is gone or immutable, or at a mirror.
@@ -22,7 +24,7 @@ _UNCHANGEABLE = errno.ENOENT, errno.ENODATA, errno.EPERM, errno.EROFS
 
 
 async def mark(files: Files, top: int, bucket: str, *, encrypts: bool) -> None:
-    """Set or remove the marks of all directories, unless that has been done."""
+    """Set or remove the marks of a whole bucket, unless that has been done."""
     own, known = bucket.encode(), await _mark_of(files, top)
     if known != own + UNFINISHED and (known == own) == encrypts:
         return
@@ -30,8 +32,8 @@ async def mark(files: Files, top: int, bucket: str, *, encrypts: bool) -> None:
     if await _mark_of(files, top) != own + UNFINISHED:
         return
     async for entry in await files.walk(top):
-        inode = entry.attributes.inode
-        if stat.S_ISDIR(entry.attributes.mode):
+        inode, mode = entry.attributes.inode, entry.attributes.mode
+        if stat.S_ISDIR(mode) or (stat.S_ISREG(mode) and not _is_encrypted(entry)):
             if encrypts:
                 await _set(files, inode, own)
             elif await _mark_of(files, inode) == own:
@@ -40,8 +42,14 @@ async def mark(files: Files, top: int, bucket: str, *, encrypts: bool) -> None:
     await files.commit()
 
 
+def _is_encrypted(file: Listed) -> bool:
+    record = decode(file.xattr)
+    is_same = is_as_recorded(file.attributes, record.inode, record.version, 0)
+    return record.sealed is not None and is_same
+
+
 async def inherit(files: Files, parent: int, made: int) -> None:
-    """Give a new directory the mark of its parent."""
+    """Give a new directory or plain file the mark of its parent."""
     if known := await _mark_of(files, parent):
         await files.perform(SetXattr(made, ENCRYPTS, known.removesuffix(UNFINISHED), 0, ROOT))
 

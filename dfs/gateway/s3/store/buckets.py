@@ -49,7 +49,7 @@ from dfs.gateway.s3.auth.mount_access import (
     permissions,
 )
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _access_settings, _encrypting, directories
+from dfs.gateway.s3.store import _access_settings, _encrypting, _versioned, directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store._charges import Charges
@@ -310,6 +310,8 @@ class Buckets:
             await self._open(bucket)
         elif bucket is not None:
             await self._move(bucket, bucket.directory)
+        if bucket is not None and bucket.keeps_versions:
+            await _versioned.mark_all(self._files, bucket.directory)
 
     async def _open(self, bucket: Bucket) -> None:
         """Give the directory the permissions that follow from the bucket.

@@ -29,7 +29,7 @@ from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import nothing
-from dfs.gateway.s3.store import directories
+from dfs.gateway.s3.store import _encrypting, _versioned, directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.cipher import BEGIN_BYTES
@@ -342,7 +342,11 @@ class Objects:
             raise
 
     async def _name(self, files: Files, bucket: Bucket, new: Found, rules: Rules) -> Found:
-        name = split(new.key)[0][-1]
+        name = (names := split(new.key)[0])[-1]
+        if bucket.keeps_versions:
+            await _versioned.mark_path(files, bucket.directory, names)
+        if new.record.sealed is None:  # such as an old version that comes back
+            await _encrypting.inherit(files, new.directory, new.attributes.inode)
         named = Found(new.key, new.directory, name, new.attributes, new.record, new.promotions)
         if rules.like is not None:
             await take_after(files, new.attributes, rules.like, is_peoples=bucket.as_mounted)
