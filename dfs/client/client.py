@@ -547,6 +547,8 @@ class Client(Files):
         out a change of that directory.
         """
         await self.shared.commit()
+        if inode and (mount := self.shared.recovery) and mount.waiting:
+            await mount.until_applied(inode)
         if inode and inode not in self._files and (history := self._history_of(inode)):
             history.errors.raise_unreported()
 
@@ -604,6 +606,9 @@ class Client(Files):
                 await self.shared.rows.fetch((Wanted(inode, own=True),))
             await self._until_few_leave()
         row = self.shared.leases.attributes(inode) or await self.shared.rows.attributes(inode)
+        if (mount := self.shared.recovery) and mount.waiting:
+            await mount.until_whole(inode)
+            row = await self.shared.rows.attributes(inode)
         if write and self.rights is not None:
             self.rights.check_write(inode, row)
         session = self.shared.sessions.current

@@ -417,10 +417,11 @@ class Files:
         """
         session = None
         while session is None or (session.is_over and session.journal):
-            session, errors = self.shared.sessions.current, await self.sync_written()
-            if errors:
+            session, recovery = self.shared.sessions.current, self.shared.recovery
+            if recovery is not None:
+                await recovery.until_applied()
+            if errors := await self.sync_written():
                 await self._until_rescued(self.shared.limits.retry_for_s)
-                recovery = self.shared.recovery
                 for failure in errors.values():
                     if failure.detail != SAVED_ASIDE or not (
                         recovery and await recovery.is_settled()

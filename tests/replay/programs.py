@@ -7,7 +7,7 @@ piece of work on one mount, and `check` looks at the files when all is quiet aga
 import errno
 import re
 import stat
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import count
@@ -216,19 +216,23 @@ class Log(Program):
 
 
 class Copies(Program):
-    """All mounts write new files, often under the same name. Each answered write is somewhere."""
+    """All mounts write new files, often under the same name. Each answered write is somewhere.
+
+    It is in place unless another mount has made that name, too, however full the cluster was.
+    """
 
     uid = 1003
 
     def __init__(self, storm, directory):
         super().__init__(storm, directory)
-        self.written = []
+        self.written, self.makers = [], Counter()
 
     async def step(self, mount):
         client, chance = mount.client, mount.chance
         name = b"%d" % (client.env.clock.monotonic() // 3 * 10 + chance.randrange(4))
         with self.tolerating(errno.EEXIST, errno.EIO):
             file = await rig.create(client, self.directory, name, self.caller, exclusive=True)
+            self.makers[name] += 1
             try:
                 offset = 0
                 for _ in range(chance.randint(1, 3)):
@@ -241,9 +245,9 @@ class Copies(Program):
 
     async def check(self, client, placed, rescued):
         for name, offset, data in self.written:
-            places = (placed.get(name, b""), *rescued.values())
+            places = [placed.get(name, b""), *(rescued.values() if self.makers[name] > 1 else ())]
             is_kept = any(one[offset : offset + len(data)] == data for one in places)
-            assert is_kept, f"kept: {len(data)} bytes at {offset} of {name} are lost"
+            assert is_kept, f"kept: {len(data)} bytes at {offset} of {name} are not in place"
 
 
 class Register(Program):

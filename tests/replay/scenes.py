@@ -753,26 +753,6 @@ async def a_writer_does_not_crawl_along_on_what_others_remove(s):
         nursery.cancel_scope.cancel()
 
 
-@scene()
-async def a_replay_on_a_full_cluster_does_not_hold_up_the_mount(s):
-    file, before = await s.file(b"file"), s.ann.session
-    await file.write(0, LARGE)
-    async with trio.open_nursery() as nursery:
-
-        async def remove():
-            await s.ann.perform(ops.Unlink(s.top, b"large", ROOT))
-            assert s.ann.session != before
-            s.empty_disks()
-
-        async with s.away():
-            await rig.put(s.bob, s.top, b"large", OTHER)
-            await s.bob.sync_all()
-            s.fill_disks()
-            await s.clock.sleep(3.0)
-            nursery.start_soon(remove)
-    await s.expect({b"file": b""}, {b"file": LARGE})
-
-
 @scene(masters=3)
 async def a_new_leader_does_not_call_the_cluster_full(s):
     total = (await s.ann.stat_fs()).total_bytes

@@ -67,6 +67,7 @@ class Storm:
         masters = 1 if self.setting == "shard" else self.masters
         self.home = self.cluster = SimCluster(world, directory, knobs=knobs, masters=masters)
         is_full = self.fill_disks in self.faults
+        self.faults += [self.fill_while_away] * 2 * is_full
         self.excused = (errno.ENOSPC, errno.EDQUOT) if is_full else ()
         self.kinds = [programs.Copies if is_full else programs.Trees]
         self.kinds = list(dict.fromkeys(self.kinds + chance.sample(SHARED, 2)))
@@ -205,6 +206,7 @@ class Storm:
             after_s = self.chance.expovariate(100)
             self.context.run(self.nursery.start_soon, fault, client.env.name, after_s)
         await run(repetition, client)
+        self.reach["postponed"] = max(self.reach["postponed"], len(repetition.postponed.entries))
 
     async def while_away(self, name, after_s, begin, end):
         await self.world.clock.sleep(after_s)
@@ -274,13 +276,19 @@ class Storm:
         except Failure:
             self.reach["failed snapshots"] += 1
 
-    async def fill_disks(self):
+    async def fill_while_away(self):
+        """So that a replay finds no space."""
+        self.nursery.start_soon(self.cut_off)
+        await self.world.clock.sleep(self.chance.uniform(2.0, 4.0))
+        await self.fill_disks((16.0, 40.0))
+
+    async def fill_disks(self, durations_s=(3.0, 12.0, 40.0)):
         """Something else takes all space at once, so mounts have accepted data that has to wait."""
         disks = [self.world.disk(name) for name in self.cluster.storing]
         for disk in disks:
             used_bytes = disk.capacity_bytes - disk.free_bytes()
             disk.capacity_bytes = used_bytes + ChunkserverLimits().reserve_bytes + (200 << 10)
-        await self.world.clock.sleep(self.chance.choice((3.0, 12.0, 40.0)))
+        await self.world.clock.sleep(self.chance.choice(durations_s))
         for disk in disks:
             disk.capacity_bytes = CAPACITY_BYTES
 

@@ -12,6 +12,7 @@ from dfs.client.masters import sessions
 from dfs.client.masters.leader import _PatientBackoff
 from dfs.client.replay import repetition
 from dfs.client.replay.journal import Journal, Leftover
+from dfs.client.replay.postponed import Postponed
 from dfs.client.replay.recovery import Recovery
 from dfs.client.replay.repetition import Repetition
 from dfs.client.replay.rescue import Rescue
@@ -21,7 +22,7 @@ from master.clients.remains import RemainsKeeper
 from master.state import remains
 from tests.house import ROOT
 from tests.marks import always
-from tests.replay import aftermath, crossings  # noqa: F401 -- they have scenes
+from tests.replay import aftermath, crossings, crowding  # noqa: F401 -- they have scenes
 from tests.replay.scenes import SCENES
 from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
@@ -139,7 +140,7 @@ edit(
     "J9 the journal of an interrupted replay is dropped",
     "a_second_outage_during_the_replay_loses_nothing",
     Recovery._settle,
-    "repetition.put_first(settled, has_times=at == 0)",
+    "repetition.put_first(settled, has_times=at == 0 and case is self._case)",
     "repetition.put_first(settled, has_times=True) if at == 0 else None",
 )
 edit(
@@ -260,6 +261,55 @@ replace(
     [writer, sessions],
     "FREEING_S",
     1e9,
+)
+replace(
+    "J19 what finds no space is saved aside",
+    "a_replay_on_a_full_cluster_ends_once_its_user_has_made_room",
+    [repetition],
+    "_waits_for_space",
+    lambda *_: False,
+)
+edit(
+    "J19 a short file can be opened",
+    "a_replay_on_a_full_cluster_ends_once_its_user_has_made_room",
+    Recovery.until_whole,
+    "await self._until_clear(",
+    "(",
+)
+edit(
+    "J19 a postponed inode keeps its number",
+    "a_credential_makes_the_inodes_that_have_waited_for_space",
+    Repetition._change,
+    "0 if is_number_lost else number",
+    "number",
+)
+replace(
+    "J19 names overtake their data",
+    "no_name_gets_ahead_of_data_that_a_replay_has_no_space_for",
+    [Postponed],
+    "holds_back",
+    lambda *_: False,
+)
+replace(
+    "J19 the second client waits for space, and holds the mount",
+    "a_cluster_that_fills_during_the_replay_does_not_hold_up_the_mount",
+    [WriteCredit],
+    "is_stuck",
+    False,
+)
+edit(
+    "J19 entries outlast a session without remains",
+    "what_waits_for_space_is_saved_aside_if_the_session_is_dropped",
+    Recovery._apply_nothing,
+    "earlier.has_remains = False",
+    "pass",
+)
+edit(
+    "J19 what a lock may guard is applied in part",
+    "what_a_lock_may_guard_does_not_wait_for_space",
+    Repetition._postpone,
+    "self.barred.add(uid)",
+    "pass",
 )
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.replay import aftermath, crossings, storm  # noqa: F401 -- they have scenes
+from tests.replay import aftermath, crossings, crowding, storm  # noqa: F401 -- they have scenes
 from tests.replay.scenes import SCENES
 
 

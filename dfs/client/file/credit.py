@@ -24,6 +24,11 @@ class WriteCredit:
     def left_bytes(self) -> float:
         return 0 if self._stuck else self._left_bytes
 
+    @property
+    def is_stuck(self) -> bool:
+        """Whether accepted data waits for space."""
+        return self._stuck > 0
+
     def renew(self, credit_bytes: int | None) -> None:
         """Take the credit of a heartbeat. None comes from a leader that knows of no credits."""
         unsent_bytes = self._budget.taken_bytes

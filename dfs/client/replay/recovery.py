@@ -1,7 +1,8 @@
-"""Takes a mount from a session that has ended into the next one: rules J8 to J10 and J13.
+"""Takes a mount from a session that has ended into the next one: rules J8 to J10, J13 and J19.
 
 From `begin` until the hand-over, the mount's own client has no session and sends no request. So
-only one recovery runs at a time. Rescues follow in the background, one after the other.
+only one recovery runs at a time. Rescues follow in the background, one after the other. So do the
+entries that wait for space: a second client applies them, and the mount is one of its "others".
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ import trio
 
 from dfs._parallel import for_each
 from dfs.client.client import Client
+from dfs.client.file.credit import WriteCredit
 from dfs.client.masters.session import UNDONE, ClientSession
+from dfs.client.masters.sessions import Sessions
 from dfs.client.replay.journal import (
     UNKNOWN_VERSION,
     Change,
@@ -29,30 +32,34 @@ from dfs.client.replay.journal import (
     Origin,
     Write,
 )
+from dfs.client.replay.postponed import Postponed, names_of
 from dfs.client.replay.repetition import CHANGED, LOCK_LOST, Repetition, Unapplied, caller_of
 from dfs.client.replay.rescue import Circumstances, Rescue
 from dfs.client.replay.unmade_names import UnmadeNames
-from dfs.errors import SAVED_ASIDE, Code, Failure, ignoring
+from dfs.errors import FREEING_S, SAVED_ASIDE, Code, Failure, ignoring
 from dfs.messages import operations as ops
-from dfs.messages.common import ROOT, Done
+from dfs.messages.common import ROOT, Attributes, Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
 from dfs.rpc.calls import copy_of
 from dfs.rpc.codec import decode
+from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.upgrade.levels import REMAINS
 
 log = logging.getLogger(__name__)
 
 NO_REMAINS = "the masters have kept nothing of the mount's session"
+_NO_SPACE = "its changes found no space"
 _AGAIN_S = 0.5  # until a round is repeated that has failed
+_SPACE_AGAIN_S = 1.0  # between two attempts of postponed entries
 _LATE_S = 0.5  # for further pages, so that all get one rescue folder
 _FOLDERS_LOOK_S = 30.0  # between two looks whether rescue folders still exist
 _DEPTH_MAX = 64  # of the directories that are remembered above a file
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Case:
     """One recovery."""
 
@@ -66,6 +73,19 @@ class _Case:
     settled: int = 0  # how many of them `repetition` has got
     broken: dict[int, str] = field(default_factory=dict)  # files whose descriptors fail, and why
     began_at: float = 0.0
+    has_credit: bool = True  # until data that a second client has accepted finds no space
+    postponed: Postponed = field(default_factory=Postponed)  # by the last attempt that has ended
+    attempts: int = 0  # that have begun since the hand-over
+    refused: int = 0  # the number of the last one that has ended
+    refusals: list[Failure] = field(default_factory=list)  # with which descriptors fail meanwhile
+
+    def numbers_of(self, inode: int) -> list[int]:
+        """The inode's number, and those under which `postponed` may still know it."""
+        found = [inode]
+        for old, new in reversed(self.repetition.numbers.items()):
+            if new == found[-1]:
+                found.append(old)
+        return found
 
 
 class Recovery:
@@ -76,7 +96,9 @@ class Recovery:
         self.rescuer = client  # a router, if the mount has one
         self.objection: Callable[[Client], Awaitable[str]] | None = None  # see `Replays`
         self.top = 0  # likewise
-        self._case: _Case | None = None
+        self._case: _Case | None = None  # that holds the mount's programs
+        self.waiting: list[_Case] = []  # those that have postponed entries
+        self._attempted = Broadcast()
         self._rescuing = Lock()
         self._unsaved = 0  # entries that wait for their rescue
         self._knows_inodes = True  # as in the last recovery's `Circumstances`
@@ -110,7 +132,10 @@ class Recovery:
                 unmade.check(rights.mapped(operation) if rights else operation)
             session = shared.sessions.current
             try:
-                answer = await attempt(operation, session)
+                if self.waiting:
+                    answer = await self._attempt_unless_postponed(attempt, operation, session)
+                else:
+                    answer = await attempt(operation, session)
                 break
             except Failure as failure:
                 if failure.detail != UNDONE:
@@ -132,9 +157,11 @@ class Recovery:
     def unsaved(self) -> int:
         """How many changes and writes wait for a replay or a rescue."""
         leftovers = self._case.leftovers[:1] if self._case else ()
-        return self._unsaved + sum(len(one.changes) + len(one.writes) for one in leftovers)
+        count = self._unsaved + sum(len(case.postponed.entries) for case in self.waiting)
+        return count + sum(len(one.changes) + len(one.writes) for one in leftovers)
 
     async def until_rescued(self) -> None:
+        await self.until_applied()
         async with self._rescuing:
             pass
 
@@ -211,6 +238,16 @@ class Recovery:
     # -- the replay
 
     async def _run(self, case: _Case) -> None:
+        heir = await self._rounds(case)
+        self._finish(case, heir)
+        if heir is not None:
+            await self._drop_remains(case)
+        if case in self.waiting:
+            await self._rounds(case)
+            self._end_waiting(case)
+
+    async def _rounds(self, case: _Case) -> Client | None:
+        """Return the client that has finished the work; None if the masters refuse it for good."""
         shared, heir = self._shared, None
         while heir is None:
             try:
@@ -221,11 +258,14 @@ class Recovery:
                     break
                 log.info("%s: the replay begins again: %s", shared.env.name, failure.message)
                 await shared.env.clock.sleep(_AGAIN_S)
-        self._finish(case, heir)
-        if heir is not None and case.has_remains:
+        return heir
+
+    async def _drop_remains(self, case: _Case) -> None:
+        sessions = tuple(left.predecessor.session for left in case.leftovers)
+        case.leftovers, case.settled = [], 0
+        if sessions and case.has_remains:
             with ignoring(*Code):  # others push them out in the end
-                sessions = tuple(left.predecessor.session for left in case.leftovers)
-                await shared.leader.call(DropRemains(sessions), Done)
+                await self._shared.leader.call(DropRemains(sessions), Done)
 
     async def _round(self, case: _Case) -> Client | None:
         """Replay in a new session. Returns its client, or None if it has ended. Raises Failure."""
@@ -233,7 +273,7 @@ class Recovery:
         async with trio.open_nursery() as nursery:
             helper = self._helper(case, nursery)
             try:
-                await self._replay(case, helper)
+                await (self._replay if case is self._case else self._catch_up)(case, helper)
                 heir = helper
             except Failure as error:
                 failure = error
@@ -261,7 +301,17 @@ class Recovery:
             helper.shared.leader.hold_requests()
             nursery.cancel_scope.cancel()
 
+        async def end_if_stuck(credit: WriteCredit, sessions: Sessions) -> None:
+            """Its data would keep programs from making room. The journal takes it back."""
+            while not credit.is_stuck:
+                await shared.env.clock.sleep(_SPACE_AGAIN_S)
+            case.has_credit, case.repetition.is_full = False, True
+            sessions.lose(sessions.current)
+
         helper.shared.sessions.keep_journals(journal, end)
+        if not case.has_credit:
+            helper.shared.sessions.on_credit = lambda _: helper.shared.credit.renew(0)
+        nursery.start_soon(end_if_stuck, helper.shared.credit, helper.shared.sessions)
         return helper
 
     async def _replay(self, case: _Case, helper: Client) -> None:
@@ -281,9 +331,12 @@ class Recovery:
         await for_each(
             inodes, partial(self._reopen, case, helper), at_once=shared.limits.max_in_flight
         )
+        await self._sync(case, helper)
+
+    async def _sync(self, case: _Case, helper: Client) -> None:
         for inode, failure in (await helper.sync_written()).items():
             case.repetition.errors.setdefault(inode, failure)
-        await shared.quotas.give_back_all()
+        await helper.shared.quotas.give_back_all()
         await helper.flush_all()
 
     async def _inherit(self, case: _Case, helper: Client) -> None:
@@ -303,7 +356,8 @@ class Recovery:
         if any(left.is_refused(one) for left, one in zip(case.leftovers, answers, strict=True)):
             case.has_remains = False
             return
-        case.session.inherited = answers[0]
+        if case is self._case:
+            case.session.inherited = answers[0]
         self._settle(case, answers)
         for quota, files, size_bytes in got.reservations:
             reservation = session.reservations[quota]
@@ -314,7 +368,7 @@ class Recovery:
     def _settle(self, case: _Case, answers: list[dict[int, Answer]]) -> None:
         for at in range(case.settled, len(case.leftovers)):
             settled = case.leftovers[at].settle(answers[at] if answers else {})
-            case.repetition.put_first(settled, has_times=at == 0)
+            case.repetition.put_first(settled, has_times=at == 0 and case is self._case)
         case.settled = len(case.leftovers)
 
     def _lose_locks(self, case: _Case, lost: tuple[int, ...]) -> None:
@@ -340,6 +394,10 @@ class Recovery:
 
     def _apply_nothing(self, case: _Case, reason: str) -> None:
         case.repetition.give_up(reason)
+        if case is not self._case:
+            return
+        for earlier in self.waiting:
+            earlier.has_remains = False
         case.broken = dict.fromkeys(self._client.open_inodes(), reason) | case.broken
         case.locks = ()
 
@@ -357,8 +415,9 @@ class Recovery:
     def _finish(self, case: _Case, heir: Client | None) -> None:
         """Let the mount's own client go on. Nothing waits in here."""
         client, shared, repetition = self._client, self._shared, case.repetition
-        unapplied = repetition.unapplied
-        reasons = {_subject(one): one.reason for one in reversed(unapplied)}
+        reasons = {_subject(one): one.reason for one in reversed(repetition.unapplied)}
+        incomplete = repetition.postponed.inodes | repetition.dropped
+        case.broken.update(dict.fromkeys(filter(client.is_open, sorted(incomplete)), _NO_SPACE))
         for inode in repetition.set_aside:
             case.broken.setdefault(inode, reasons.get(inode, "a write has failed"))
         for inode in client.open_inodes():
@@ -368,10 +427,14 @@ class Recovery:
                 client.expect_version(inode, repetition.versions.known[inode])
         for inode, reason in case.broken.items():
             text = f"inode {inode} must be opened again, since this mount was cut off and {reason}"
-            client.break_file(inode, Failure(Code.NO_SESSION, text, errno=errno.EIO))
+            failure = Failure(Code.NO_SESSION, text, errno=errno.EIO)
+            if inode in repetition.postponed.inodes:
+                failure.errno = repetition.postponed.errno
+                case.refusals.append(failure)
+            client.break_file(inode, failure)
         shared.locking.keep_only({file.inode for file in case.locks}.difference(case.broken))
-        for inode, failure in repetition.errors.items():
-            client.note_error(inode, failure)
+        if repetition.postponed.entries:
+            self._begin_waiting(case)
         if heir is not None:
             shared.sessions.continue_session_of(heir.shared.sessions)
         shared.pool.close()  # chunkservers take a session's writes only on its newest connection
@@ -380,11 +443,127 @@ class Recovery:
         shared.sessions.keep_now()
         took_s = shared.env.clock.monotonic() - case.began_at
         log.info("%s: the mount goes on after a replay of %.1f s", shared.env.name, took_s)
-        self._left_out = self._report(unapplied) if unapplied else {}
-        if unapplied:
-            self._unmade.add(one.entry for one in unapplied)
-            self._unsaved += len(unapplied)
-            shared.nursery.start_soon(self._rescue, unapplied, case.circumstances)
+        self._left_out = self._pass_on_failures(case)
+
+    def _pass_on_failures(self, case: _Case) -> dict[int, Failure]:
+        """Report and rescue what has failed since the last call. Returns as `_report` does."""
+        repetition, unapplied = case.repetition, case.repetition.unapplied
+        for inode, failure in repetition.errors.items():
+            self._client.note_error(inode, failure)
+        repetition.errors, repetition.unapplied = {}, []
+        if not unapplied:
+            return {}
+        origins, numbers = dict(case.circumstances.origins), repetition.numbers
+        for old, new in numbers.items():
+            if old in origins:
+                directory = origins[old].directory
+                origins[new] = origins[old]._replace(directory=numbers.get(directory, directory))
+        case.circumstances.origins = origins
+        self._unmade.add(one.entry for one in unapplied)
+        self._unsaved += len(unapplied)
+        self._shared.nursery.start_soon(self._rescue, unapplied, case.circumstances)
+        return self._report(unapplied)
+
+    # -- entries that wait for space (J19)
+
+    def _begin_waiting(self, case: _Case) -> None:
+        """Locks and descriptors are the mount's again, and guard none of these entries."""
+        case.postponed, case.locks = case.repetition.postponed, ()
+        case.repetition.is_late = True
+        case.repetition.barred.clear()
+        case.repetition.lockers.clear()
+        self.waiting.append(case)
+        self._shared.note_lost()  # so that no original is removed for a copy that is not whole
+        text = "%s: %d changes wait for space; until then their files cannot be opened here"
+        log.warning(text, self._shared.env.name, len(case.postponed.entries))
+
+    async def _catch_up(self, case: _Case, helper: Client) -> None:
+        """Try the postponed entries until none is left, in a session of their own."""
+        shared, repetition = helper.shared, case.repetition
+        await shared.leader.ready(math.inf)
+        shared.nursery.start_soon(shared.sessions.keep)
+        await self._shared.sessions.refresh()  # which shows whether inode numbers still count
+        await self._shared.until_recovered()
+        if case.has_remains and case.leftovers:
+            await self._inherit(case, helper)
+        while True:
+            if not case.has_remains:
+                self._go_on_without_remains(case, NO_REMAINS)
+            case.attempts += 1
+            repetition.take_up_postponed()
+            await repetition.run(helper)
+            await self._sync(case, helper)
+            case.circumstances.was_erased = shared.sessions.cleaning != case.cleaning
+            self._pass_on_failures(case)
+            case.postponed, case.refused = repetition.postponed, case.attempts
+            self._attempted.notify_all()
+            await self._drop_remains(case)
+            if not case.postponed.entries:
+                break
+            await shared.env.clock.sleep(_SPACE_AGAIN_S)
+            repetition.is_full = False
+        await shared.sessions.end()
+
+    def _end_waiting(self, case: _Case) -> None:
+        self._pass_on_failures(case)
+        for failure in case.refusals:
+            failure.errno = errno.EIO
+        self.waiting.remove(case)
+        self._attempted.notify_all()
+
+    async def until_applied(self, directory: int = 0) -> None:
+        """Return when no entry waits for space, or none of the names in that directory."""
+        await self._shared.until_recovered()
+        while any(not directory or directory in one.postponed.directories for one in self.waiting):
+            await self._attempted.wait()
+            await self._shared.until_recovered()
+
+    async def until_whole(self, inode: int) -> None:
+        """Return when nothing of the file waits for space. Raises ENOSPC or EDQUOT."""
+        await self._until_clear(
+            lambda case: not case.postponed.inodes.isdisjoint(case.numbers_of(inode))
+        )
+
+    async def _until_clear(self, is_in_way: Callable[[_Case], bool]) -> None:
+        """Refuse only after a further attempt, since room may just have been made."""
+        for case in self.waiting:
+            if not is_in_way(case):
+                continue
+            earlier = case.attempts
+            with self._shared.env.clock.move_on_after(FREEING_S):
+                while case in self.waiting and case.refused <= earlier:
+                    await self._attempted.wait()
+            if case in self.waiting and is_in_way(case):
+                text = "changes of this file from before an outage wait for space"
+                raise Failure(Code.DISK, text, errno=case.postponed.errno)
+            await self._shared.until_recovered()
+            return await self._until_clear(is_in_way)
+        return None
+
+    async def _attempt_unless_postponed[O: ops.Operation, A](
+        self, attempt: Callable[[O, ClientSession], Awaitable[A]], operation: O, at: ClientSession
+    ) -> A:
+        """No call overtakes a postponed entry, but the removal of a file whose contents wait."""
+        rows: list[Attributes] = []
+        for directory, name in names_of(operation):
+            with ignoring(Code.ERRNO):
+                rows.append(await self._client.lookup(directory, name))
+        inodes = [row.inode for row in rows]
+
+        def is_in_way(case: _Case) -> bool:
+            numbers = [
+                one for inode in (*inodes, *ops.named(operation)) for one in case.numbers_of(inode)
+            ]
+            return case.postponed.concerns(operation, numbers)
+
+        await self._until_clear(is_in_way)
+        answer = await attempt(operation, at)
+        if type(operation) is ops.Unlink and rows and rows[0].nlink == 1:
+            for case in self.waiting:
+                case.repetition.dropped |= case.postponed.inodes.intersection(inodes)
+        return answer
+
+    # -- rescues
 
     def _report(self, unapplied: list[Unapplied]) -> dict[int, Failure]:
         """The next sync of each file and directory fails, and that of the whole mount."""

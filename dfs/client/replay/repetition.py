@@ -3,6 +3,7 @@
 Each entry is an ordinary call of a second client. It is checked in the step in which it takes
 effect, while that client owns what it changes. An entry leaves `_todo` in the step in which it
 enters that client's own journal, so it is in exactly one of the two if that session ends as well.
+An entry for which there is no space moves to `postponed` (J19).
 """
 
 from __future__ import annotations
@@ -20,8 +21,10 @@ from msgspec.structs import replace
 from dfs.client.client import Client
 from dfs.client.file.open_file import OpenFile
 from dfs.client.replay.journal import Change, Entry, Found, Journal, Settled, Versions, Write
+from dfs.client.replay.postponed import Postponed, names_of, renumbered, subjects_of
 from dfs.client.rows.local_changes import Repeated
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import Code, Failure, ignoring, os_failure
+from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.namespace.records import Inode
@@ -33,6 +36,7 @@ LOCK_LOST = "another client has got a lock that this user had"
 FOLLOWS = "an earlier change of it was not applied"
 TAKEN = "another client has taken the name"
 GONE = "another client has removed it or its folder"
+FULL = "space was lacking, and this user had a lock that may guard it"
 _REASONS = {errno.EEXIST: TAKEN, errno.ENOENT: GONE}
 # These only pass on what `Write` entries have.
 _CARRIERS = (ops.AllocateChunks, ops.CommitWrite, ops.SetContents)
@@ -89,13 +93,20 @@ class Repetition:
     """One replay, which may take several sessions."""
 
     def __init__(self, removed: Collection[int]) -> None:
-        self._removed = removed  # files whose last name the mount has removed itself
+        self._removed = set(removed)  # files whose last name the mount has removed itself
         self.versions = Versions()  # the second client's journal keeps them current
         self.unapplied: list[Unapplied] = []
         self.set_aside: dict[int, None] = {}  # inodes of which nothing more is applied
         self.errors: dict[int, Failure] = {}  # of files whose data could not be written
         self.barred: set[int] = set()  # uids (J12)
         self.lockers: dict[int, list[int]] = {}  # uids, by a file with an exclusive lock
+        self.postponed = Postponed()
+        self.is_late = False  # the session that has inherited the mount's is the mount's again
+        self.numbers: dict[int, int] = {}  # that postponed inodes have got, by their earlier ones
+        self._unmade: set[int] = set()  # the numbers of postponed inodes
+        self.is_full = False  # a write was refused, so no other of this attempt waits for that
+        self.dropped: set[int] = set()  # files that were removed while their contents waited
+        self._crowded_out: set[int] = set()  # those of `barred` that have lost no lock
         self._todo: deque[Entry] = deque()
         self._changed: set[int] = set()  # files whose data others have changed
         self._doubtful: set[int] = set()  # see `Settled`
@@ -118,23 +129,40 @@ class Repetition:
         if self._entered is not None and journal.entered != self._entered:
             self._todo.popleft()
         self._entered, self._files, self._turn = None, {}, None
+        self.take_up_postponed()
+
+    def take_up_postponed(self) -> None:
+        """Have the postponed entries tried next."""
+        self._todo.extendleft(reversed(self.postponed.entries))
+        self.postponed = Postponed()
 
     def give_up(self, reason: str) -> None:
         """Apply nothing more."""
+        self.take_up_postponed()
         while self._todo:
-            self._leave_out(self._todo.popleft(), reason)
+            self._leave_out(renumbered(self._todo.popleft(), self.numbers), reason)
         self._mtimes.clear()
 
     async def run(self, client: Client) -> None:
-        """Return when all entries are applied and durable, or left out."""
+        """Return when all entries are applied and durable, postponed, or left out."""
         while self._todo:
+            if self.numbers:
+                self._todo[0] = renumbered(self._todo[0], self.numbers)
             entry = self._todo[0]
             try:
-                await self._apply(client, entry)
+                if self.postponed.holds_back(entry):
+                    self._postpone(entry)
+                else:
+                    await self._apply(client, entry)
             except Failure as failure:
                 if failure.code is Code.NO_SESSION:
                     raise
-                self._leave_out(entry, _REASONS.get(failure.errno, failure.message))
+                if _waits_for_space(entry, failure):
+                    self.is_full |= failure.errno == errno.ENOSPC
+                    self.postponed.errno = failure.errno
+                    self._postpone(entry)
+                else:
+                    self._leave_out(entry, _REASONS.get(failure.errno, failure.message))
             self._todo.popleft()
             self._entered = None
             if self._turn and not (
@@ -148,8 +176,27 @@ class Repetition:
             await self._set_mtime(client, inode, mtime_ns, caller)
             del self._mtimes[inode]
 
+    def _postpone(self, entry: Entry) -> None:
+        """A lock may be released before there is space, so what it may guard cannot wait."""
+        uid = caller_of(entry).uid
+        if uid in self.barred and uid not in self._crowded_out:
+            self._leave_out(entry, LOCK_LOST)
+        elif not is_carrier(entry) and any(uid in uids for uids in self.lockers.values()):
+            self.barred.add(uid)
+            self._crowded_out.add(uid)
+            self._leave_out(entry, FULL)
+        else:
+            self.postponed.add(entry)
+            if isinstance(entry, Change) and entry.numbered.number:
+                self._unmade.add(entry.numbered.number)
+
+    def _is_dropped(self, entry: Entry) -> bool:
+        if not self.dropped or (isinstance(entry, Change) and names_of(entry.numbered.operation)):
+            return False
+        return not self.dropped.isdisjoint(subjects_of(entry))
+
     def _leave_out(self, entry: Entry, reason: str) -> None:
-        if is_carrier(entry):
+        if is_carrier(entry) or self._is_dropped(entry):
             return
         self.unapplied.append(Unapplied(entry, reason))
         if isinstance(entry, Write):
@@ -163,12 +210,14 @@ class Repetition:
             self._spared.update(_numbers(entry.found))
 
     async def _apply(self, client: Client, entry: Entry) -> None:
+        if self._is_dropped(entry):
+            return
         if isinstance(entry, Change) and is_carrier(entry):
             self._note_mtime(entry)
             return
         inodes = (entry.inode,) if isinstance(entry, Write) else _numbers(entry.found)
-        if caller_of(entry).uid in self.barred:
-            raise _conflict(LOCK_LOST)
+        if (uid := caller_of(entry).uid) in self.barred:
+            raise _conflict(FULL if uid in self._crowded_out else LOCK_LOST)
         if any(inode in self.set_aside for inode in inodes):
             raise _conflict(FOLLOWS)
         await (self._write if isinstance(entry, Write) else self._change)(client, entry)  # type: ignore[arg-type]
@@ -206,6 +255,8 @@ class Repetition:
 
     async def _write(self, client: Client, write: Write) -> None:
         inode, shared = write.inode, client.shared
+        if self.is_full and (write.stop > CONTENTS_MAX_BYTES or write.clearing is not None):
+            raise os_failure(errno.ENOSPC)
         try:
             file = await self._open(client, inode)
         except Failure as failure:
@@ -279,6 +330,9 @@ class Repetition:
         if isinstance(operation, ops.SetAttributes) and operation.size_bytes is not None:
             await self._truncate(client, operation)
             return
+        is_number_lost = number in self._unmade and client.rights is not None  # see `_note_made`
+        if is_number_lost and not self.is_late:
+            raise os_failure(errno.ENOSPC)
         if isinstance(operation, ops.Create):
             operation = replace(operation, exclusive=True)
         if (
@@ -289,16 +343,28 @@ class Repetition:
                 raise _conflict(REMOVED)
             await self._open(client, operation.inode)  # or the masters may be freeing it
         try:
-            answer = await client.repeat(operation, Repeated(number, partial(self._check, change)))
+            how = Repeated(0 if is_number_lost else number, partial(self._check, change))
+            answer = await client.repeat(operation, how)
         except Failure as failure:
             is_removal = isinstance(operation, ops.Unlink | ops.RemoveDirectory)
             if is_removal and failure.errno == errno.ENOENT:
                 return  # somebody else has removed it, too
             raise
         if number and isinstance(answer, Attributes):
-            self.versions.known[number] = answer.data_version
+            self._note_made(number, answer)
         if isinstance(operation, ops.SetAttributes) and _sets_mtime(operation):
             self._mtimes.pop(operation.inode, None)
+        if isinstance(operation, ops.Unlink) and (row := change.found[0]) and row.nlink == 1:
+            self.dropped |= self.postponed.inodes & {row.number}
+
+    def _note_made(self, number: int, row: Attributes) -> None:
+        """A credential may use a number only in the session that has it, and in rising order."""
+        self.versions.known[row.inode] = row.data_version
+        if row.inode != number:
+            self.numbers[number] = row.inode
+            self._unmade.add(row.inode)
+            if number in self._removed:
+                self._removed.add(row.inode)
 
     async def _truncate(self, client: Client, operation: ops.SetAttributes) -> None:
         inode = operation.inode
@@ -338,6 +404,12 @@ class Repetition:
                 is_allowed = True
         if not is_allowed:
             raise _conflict()
+
+
+def _waits_for_space(entry: Entry, failure: Failure) -> bool:
+    """For an extended attribute, ENOSPC also means that its file has too many."""
+    is_xattr = isinstance(entry, Change) and isinstance(entry.numbered.operation, ops.SetXattr)
+    return failure.errno in (errno.ENOSPC, errno.EDQUOT) and not is_xattr
 
 
 def _appended(entry: Entry) -> int:

@@ -108,7 +108,8 @@ class Extents:
 class Repeated(NamedTuple):
     """An operation of an earlier session: the number of its new inode, and its condition.
 
-    `check` gets the rows that the operation finds now, and may raise Failure.
+    With the `number` 0, a new inode gets the next one of this session. `check` gets the rows that
+    the operation finds now, and may raise Failure.
     """
 
     number: int
@@ -166,8 +167,9 @@ class LocalChanges:
                 return None
             if session is not None:
                 session.must_not_be_over()
-            lacks_number = kind.creates and not (repeated or self._numbers.ready())
-            if lacks_number or (kind.grows and self._leases.full):
+            if kind.creates and not ((repeated and repeated.number) or self._numbers.ready()):
+                return None
+            if kind.grows and self._leases.full:
                 if repeated:
                     raise os_failure(errno.ENOSPC, "the masters' disks")
                 return None
@@ -209,7 +211,7 @@ class LocalChanges:
         """The number for the operation's new inode; 0 for none."""
         if not kind.creates:
             return 0
-        return repeated.number if repeated else self._numbers.next()
+        return (repeated and repeated.number) or self._numbers.next()
 
     def _raise_refusal(
         self, operation: Operation, number: int, kind: _Kind, fetched: HeldRows
@@ -368,7 +370,7 @@ class LocalChanges:
                 return use
             self._quotas.spend(needed, 0 if commit is None else commit.inode)
         if touched:
-            if number and not repeated:
+            if number and not (repeated and repeated.number):
                 self._numbers.take()
             self._change(Numbered(0, operation, (), number, now_ns), rows, touched, extents)
         return answer
