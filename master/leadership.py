@@ -224,6 +224,7 @@ class Leadership:
         self.access.space.thins_snapshots = self.snapshots.thins
         self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
         self.trash.limits.releases_chunks = self.reaper.releases_chunks
+        self.trash.limits.released_at = lambda: self.reaper.released_at
         self.trash.limits.deletions_free_space_on = self.deletions.free_space_on
 
     def _needs_nameless_files(self) -> bool:

@@ -12,6 +12,7 @@ more.
 from __future__ import annotations
 
 import logging
+import math
 import struct
 from collections.abc import Iterable
 from itertools import islice
@@ -59,6 +60,7 @@ class Reaper:
         self._reaping: frozenset[int] = frozenset()
         # orphan with an unreadable row -> boottime of the next attempt
         self._unreadable: dict[int, float] = {}
+        self.released_at = -math.inf  # when files with chunks were last freed (monotonic)
         self._abandoned_quotas = AbandonedQuotas(shared)
         self.removed_files: RemovedFiles  # the leadership sets it
 
@@ -75,14 +77,19 @@ class Reaper:
         limit, now_ns = self._limits.reap_batch, self._raft.clock.now_ns()
         closed, still_open = self._orphans(limit)
         try:
-            rows = (find_inode(self._tables, number) for number in closed)
-            if len(closed) == limit or any(row and row.extents for row in rows):
+            if len(closed) == limit or self._have_chunks(closed):
                 return True
             rows = (find_inode(self._tables, number) for number in still_open[-limit:])
             return any(
                 row and row.extents and abs(now_ns - row.ctime_ns) < CLOSED_WITHIN_NS
                 for row in rows
             )
+        except Failure, struct.error:  # `_leave_unreadable` takes that orphan out
+            return True
+
+    def _have_chunks(self, inodes: Iterable[int]) -> bool:
+        try:
+            return any((row := find_inode(self._tables, one)) and row.extents for one in inodes)
         except Failure, struct.error:  # `_leave_unreadable` takes that orphan out
             return True
 
@@ -154,7 +161,10 @@ class Reaper:
             async with self.removed_files.ending_writes(due):
                 # One may have been restored, opened and removed again meanwhile.
                 due = tuple(inode for inode in due if not self._is_open(inode))
+                has_chunks = self._have_chunks(due)
                 await self._leases.propose(ReapOrphans(due, batch))
+                if has_chunks:
+                    self.released_at = self._env.clock.monotonic()
                 self._leases.enter_removed(due)
         except Failure as failure:
             if failure.code is not Code.DISK:

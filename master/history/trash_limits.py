@@ -130,6 +130,7 @@ class TrashLimits:
             _evict_nothing
         )
         self.releases_chunks: Callable[[], bool] = required(bool)  # of removed files
+        self.released_at: Callable[[], float] = required(lambda: -math.inf)  # the last of them
         self.deletions_free_space_on: Callable[[Sequence[LiveServer]], bool] = required(bool)
         self.freeable_bytes: Callable[[], int] = required(int)  # by the compaction of packs
         # Whether the dead bytes of packs have not been counted since that time.
@@ -156,7 +157,10 @@ class TrashLimits:
         """
         alive = self._chunkservers.alive()
         low = [live for live in alive if live.free_bytes < FREE_LEAST * live.total_bytes]
-        return self._evicts_for_writer() or self._is_on_its_way(low)
+        if self._evicts_for_writer() or self._is_on_its_way(low):
+            return True
+        # What a removed file had in packs shows only in their next count, made while space is low.
+        return self.lacks_space() and self.are_packs_uncounted(self.released_at())
 
     def _evicts_for_writer(self) -> bool:
         """The job is woken for each step, since the writer does not wait for long (J18)."""

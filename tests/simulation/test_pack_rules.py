@@ -29,6 +29,7 @@ from dfs.messages.operations import Create
 from dfs.messages.packs import PackChunks, VerifyBodies
 from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from dfs.messages.snapshots import Schedule, SetSchedule
+from dfs.messages.trash import SetKeep
 from dfs.namespace.records import key2
 from master.packs.jobs import Jobs
 from master.packs.upkeep import Upkeep
@@ -544,6 +545,25 @@ def test_scattered_damage_in_all_pieces_is_decoded(tmp_path: Path) -> None:
 
 
 # -- space, keys and classes
+
+
+def test_a_writer_gets_the_space_of_a_packed_file_that_no_trash_keeps(tmp_path: Path) -> None:
+    async def scenario(p: Packs, _: Taps) -> None:
+        await p.client.cluster_call(SetKeep(p.client.root_inode, 0, ROOT))
+        await p.write(b"dead", content(2, 3000 * KIB))
+        await p.write(b"live", content(3, 100 * KIB))
+        await p.apply()
+        for snapshot in (await snapshots.listed(p.client)).snapshots:
+            await snapshots.remove(p.client, snapshot)
+        for server in p.cluster.storing:
+            media = p.world.disk(server)
+            used_bytes = media.capacity_bytes - media.free_bytes()
+            media.capacity_bytes = (used_bytes + ChunkserverLimits().reserve_bytes) * 50 // 49
+        await p.world.clock.sleep(30.0)
+        await p.remove(b"dead")
+        await p.write(b"new", content(4, 1000 * KIB), sync=True)
+
+    play(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_bytes=4 << 20))
 
 
 def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None:
