@@ -9,12 +9,14 @@ from typing import Any
 
 import trio
 
+from dfs.client import snapshots
 from dfs.config import ChunkserverLimits
 from dfs.gateway.web import uploads
 from dfs.gateway.web.gateway import Gateway
 from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, Unlink
+from dfs.messages.trash import SetKeep
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
@@ -131,6 +133,28 @@ def test_an_upload_may_need_the_space_of_the_trash(tmp_path: Path) -> None:
         await site.scene.clock.sleep(3)
         await begin(ann, folder, 1 << 20)
         assert await refusal(ann, "POST", INITIATE, new(folder, 2 << 20)) == "507 quota"
+
+    on_site(tmp_path, work)
+
+
+def test_an_upload_may_need_the_space_of_snapshots(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("is removed early")
+
+    async def work(site: Site) -> None:
+        ann, folder = await site.user(ANN), await site.folder(ANN, "/ann/large")
+        await site.mount.cluster_call(SetKeep(int(folder), 0, ROOT))
+        await snapshots.schedule(site.mount, 60, 10, if_changed=True)
+        await site.scene.clock.sleep(62)  # the oldest one stays
+        await ann.good("PUT", "content/ann/large/old", os.urandom(4 << 20))
+        await site.scene.clock.sleep(62)
+        await site.mount.perform(Unlink(int(folder), b"old", ROOT))
+        await site.scene.clock.sleep(122)
+        for disk in map(site.scene.world.disk, site.scene.servers):
+            disk.capacity_bytes -= disk.free_bytes() - ChunkserverLimits().reserve_bytes
+        await site.scene.clock.sleep(3)
+        await ann.good("PUT", f"{await begin(ann, folder, 1 << 20)}/0", os.urandom(1 << 20))
 
     on_site(tmp_path, work)
 

@@ -15,7 +15,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from dfs.client import OpenFile
+from dfs.client import Client, OpenFile, snapshots
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading, transfer
@@ -109,9 +109,23 @@ async def require_space(call: Call, upload: Upload) -> None:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
     space = await call.parts.client.stat_fs(upload.folder)
-    is_too_large = upload.size_bytes > space.available_bytes + space.trash_bytes
-    if is_too_large and (await call.parts.client.stat_fs()).total_bytes:  # else servers are down
+    if upload.size_bytes <= space.available_bytes + space.trash_bytes:
+        return
+    whole = await call.parts.client.stat_fs()
+    if not whole.total_bytes:  # servers are down
+        return
+    has_quota = space.total_bytes != whole.total_bytes
+    most_bytes = min(space.free_bytes, whole.total_bytes) if has_quota else whole.total_bytes
+    if upload.size_bytes > most_bytes or not await _may_evict_snapshots(call.parts.client):
         raise os_failure(errno.ENOSPC)
+
+
+async def _may_evict_snapshots(client: Client) -> bool:
+    """Nobody knows how much that frees, so the pieces find out. The newest one always stays."""
+    if client.rights is not None:  # a volume displaces none
+        return False
+    found = (await snapshots.listed(client)).snapshots
+    return sum(bool(one.every_s or one.occasion) for one in found) > 1
 
 
 async def _take_from_present(call: Call, upload: Upload, to: Destination) -> None:
