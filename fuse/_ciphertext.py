@@ -2,7 +2,8 @@
 
 Ciphertext has no header, so without the record every gateway would serve a copy as a document.
 Only root reads it, for backups. The mount remembers the first bytes of the objects that root has
-opened. A file that is then written with such a beginning gets the record before those bytes.
+opened. A file that root then writes with such a beginning gets the record before those bytes.
+Others' files never do, or whoever can read a backup could have a gateway decrypt it.
 
 Memory is bounded: the oldest notes go first. If the record cannot be set, the write fails.
 """

@@ -138,7 +138,7 @@ class MountSpace:
         from_file, file = self._handles.get(source).file, self._handles.get(handle).file
         await self._files.settle(from_file.inode)
         await self._files.settle(file.inode)
-        if self._copies.has_notes and place[:2] == (0, 0):
+        if self._copies.has_notes and place[:2] == (0, 0) and not (caller or file.caller).uid:
             await self._copies.sharing(from_file, file.inode)
         done = await file.clone(from_file, *place, caller, least_bytes=SHARED_FROM_BYTES)
         if done is None:

@@ -108,7 +108,7 @@ class Writes:
     async def _write(
         self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None, pid: int
     ) -> None:
-        inode = handle.file.inode
+        inode, uid = handle.file.inode, (writer or handle.file.caller).uid
         self.begun += 1
         self._sizes.begin_write(inode)
         if not flags & os.O_DIRECT:  # with it, the kernel need not keep the inode locked
@@ -121,7 +121,7 @@ class Writes:
                 writer,
                 appends=bool(flags & os.O_APPEND),
                 pid=pid,
-                prepare=partial(self._prepare, handle, b"" if off else buf, pid),
+                prepare=partial(self._prepare, handle, b"" if off or uid else buf, pid),
             )
             if self._must_sync(handle, flags):
                 await handle.file.sync()
@@ -130,7 +130,7 @@ class Writes:
             self.ended += 1
 
     async def _prepare(self, handle: Handle, begin: bytes, pid: int) -> None:
-        """This client owns the file now, and is about to write. `begin`: at its start."""
+        """This client owns the file now, and is about to write. `begin`: root's first bytes."""
         await self._sizes.note_turn(handle.file)
         await self._xattrs.lose_capability(handle.file.inode)
         if self._copies.has_notes and begin:

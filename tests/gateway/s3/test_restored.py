@@ -260,3 +260,12 @@ def test_roots_copy_without_attributes_is_not_served_as_ciphertext(
         alice.delete_object(Bucket=bucket, Key=key)
     (site.mount / "s3" / bucket / "plain").write_bytes(data)
     assert alice.get_object(Bucket=bucket, Key="plain")["Body"].read() == data
+
+
+@pytest.mark.mount
+def test_a_user_cannot_have_a_backup_decrypted(site: Site, alice: Client, bucket: str) -> None:
+    alice.put_object(Bucket=bucket, Key="k", Body=DATA, **WAYS["ours"])
+    top = site.mount / "s3" / bucket
+    backup = (top / "k").read_bytes()
+    subprocess.run("cat >mine", shell=True, cwd=top, user=USERS["alice"], input=backup, check=True)
+    assert alice.get_object(Bucket=bucket, Key="mine")["Body"].read() == backup != DATA
