@@ -9,7 +9,7 @@
   So has each file that is still plain, and nobody writes more into it.
 
 Root on a mount makes and restores backups. It reads ciphertext, adds files, and changes copies of
-objects, but not the files that S3 itself has written.
+objects, which then lose their version ids, but not the files that S3 itself has written.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ import os
 import stat
 from contextlib import aclosing
 from typing import Protocol
+
+import msgspec
 
 from dfs.client.paging import entries_of
 from dfs.errors import ONLY_S3, Code, Failure, ignoring
@@ -130,8 +132,10 @@ class S3Rules:
 
     async def check_writing(self, inode: int) -> None:
         """Check a change of a file's bytes."""
-        if await self._attribute(inode, RECORD):
+        if raw := await self._attribute(inode, RECORD):
             await self.check_version(inode)
+            if self._for_backups:
+                await self._end_copied_version(inode, raw)
             record = await self._record(inode)
             if record.sealed and _is_intact(record, await self._source.attributes(inode)):
                 raise _only_s3("it is encrypted by S3, so replace it as a whole")
@@ -145,6 +149,20 @@ class S3Rules:
         record = None if self._for_backups else await self._record(file.inode)
         if record and await has_ciphertext(record, file.attributes, file.read):
             raise _only_s3("it is encrypted by S3, so download it through S3")
+
+    async def _end_copied_version(self, inode: int, raw: bytes) -> None:
+        """A copy loses its version id before it changes. tar gives the record to an empty file."""
+        record = decode(raw)
+        if (
+            record.id
+            and record.inode != inode
+            and (await self._source.attributes(inode)).size_bytes
+        ):
+            fields = msgspec.json.decode(raw, type=dict[str, msgspec.Raw])
+            del fields["id"]
+            await self._source.perform(
+                SetXattr(inode, RECORD, msgspec.json.encode(fields), 0, ROOT)
+            )
 
     async def _is_version(self, inode: int) -> bool:
         record = await self._record(inode)

@@ -198,3 +198,18 @@ def test_who_asks_for_all_that_a_bucket_may_have_hears_what_it_has_not(
         assert refused(getattr(alice, call), Bucket=bucket) == answer
     else:
         getattr(alice, call)(Bucket=bucket)
+
+
+def test_turning_off_what_no_bucket_has_succeeds(site: Site, alice: Client, bucket: str) -> None:
+    logged = {"LoggingEnabled": {"TargetBucket": bucket, "TargetPrefix": "log/"}}
+    accelerated, paid = "AccelerateConfiguration", "RequestPaymentConfiguration"
+    for call, name, off, on in (
+        ("logging", "BucketLoggingStatus", {}, logged),
+        ("accelerate_configuration", accelerated, {"Status": "Suspended"}, {"Status": "Enabled"}),
+        ("request_payment", paid, {"Payer": "BucketOwner"}, {"Payer": "Requester"}),
+    ):
+        put, bobs = (getattr(one, f"put_bucket_{call}") for one in (alice, site.client("bob")))
+        put(Bucket=bucket, **{name: off})
+        assert refused(put, Bucket=bucket, **{name: on}) == (501, "NotImplemented")
+        assert refused(bobs, Bucket=bucket, **{name: off}) == DENIED
+    alice.put_object(Bucket=bucket, Key="k", ObjectLockLegalHoldStatus="OFF")

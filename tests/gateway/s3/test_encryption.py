@@ -109,3 +109,17 @@ def test_old_versions_stay_readable(alice: Client, bucket: str) -> None:
     assert alice.get_object(Bucket=bucket, Key="k", VersionId=old)["Body"].read() == DATA
     alice.delete_object(Bucket=bucket, Key="k", VersionId=new)
     assert alice.get_object(Bucket=bucket, Key="k")["Body"].read() == DATA
+
+
+def test_a_plain_upload_ends_when_its_bucket_begins_to_encrypt(alice: Client, bucket: str) -> None:
+    upload = {"Bucket": bucket, "Key": "k"}
+    upload["UploadId"] = alice.create_multipart_upload(**upload)["UploadId"]
+    etag = alice.upload_part(**upload, PartNumber=1, Body=b"plain")["ETag"]
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    alice.put_bucket_encryption(
+        Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [default]}
+    )
+    parts, invalid = {"Parts": [{"PartNumber": 1, "ETag": etag}]}, (400, "InvalidRequest")
+    assert refused(alice.upload_part, **upload, PartNumber=2, Body=b"more") == invalid
+    assert refused(alice.complete_multipart_upload, **upload, MultipartUpload=parts) == invalid
+    alice.abort_multipart_upload(**upload)

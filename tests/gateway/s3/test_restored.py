@@ -269,3 +269,16 @@ def test_a_user_cannot_have_a_backup_decrypted(site: Site, alice: Client, bucket
     backup = (top / "k").read_bytes()
     subprocess.run("cat >mine", shell=True, cwd=top, user=USERS["alice"], input=backup, check=True)
     assert alice.get_object(Bucket=bucket, Key="mine")["Body"].read() == backup != DATA
+
+
+@pytest.mark.mount
+def test_a_copy_keeps_its_version_id_until_root_changes_it(
+    site: Site, alice: Client, bucket: str, tmp_path: Path
+) -> None:
+    alice.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    version = alice.put_object(Bucket=bucket, Key="k", Body=b"one")["VersionId"]
+    tar = f"tar --xattrs --xattrs-include='*' -f {tmp_path}/tar"
+    line = f"cp -a k edited; echo two >edited; {tar} -c k; mkdir d; {tar} -x -C d"
+    subprocess.run(["sh", "-ec", line], cwd=site.mount / "s3" / bucket, check=True)
+    ids = [alice.head_object(Bucket=bucket, Key=key).get("VersionId") for key in ("d/k", "edited")]
+    assert ids[0] == version != ids[1]

@@ -174,6 +174,22 @@ def test_nothing_leaves_the_key_of_its_bucket(tmp_path) -> None:
     run(tmp_path, scenario)
 
 
+def test_a_copy_onto_the_same_key_keeps_the_objects_own_key(tmp_path) -> None:
+    async def scenario(p: Packs, s3: Program) -> None:
+        p.put_key("k")
+        secret, own = (await p.create("secret", key="k")).number, f"{BUCKET}/k"
+        await s3.good("PUT", "/k", DATA, x_amz_storage_class="SECRET")
+        await s3.good("PUT", "/k", x_amz_copy_source=own, x_amz_metadata_directive="REPLACE")
+        assert (await stored(p, s3, "k"), await listed(s3)) == ({secret}, ["SECRET"])
+        begun = xml.read(await s3.good("POST", "/k?uploads"), "InitiateMultipartUploadResult")
+        part = f"/k?partNumber=1&uploadId={begun['UploadId']}"
+        assert b"would lose the key" in (await s3.ask("PUT", part, x_amz_copy_source=own))[1]
+        await s3.good("PUT", "/k", x_amz_copy_source=own, x_amz_storage_class="STANDARD")
+        assert (await s3.good("GET", "/k"), await listed(s3)) == (DATA, ["STANDARD"])
+
+    run(tmp_path, scenario)
+
+
 def test_objects_that_are_read_are_not_idle(tmp_path) -> None:
     async def scenario(p: Packs, s3: Program) -> None:
         await p.change(then=(await p.create("cold")).number, idle_s=12)

@@ -38,6 +38,7 @@ from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 Handler = Callable[[Call], Awaitable[Response]]
@@ -390,7 +391,23 @@ async def source_of(call: Call) -> Source:
     umask = 0
     if origin.bucket.as_mounted and call.bucket.as_mounted:  # elsewhere S3's rules decide
         umask = await call.parts.objects.umask_for_copy(found, call.bucket, call.key)
-    return Source(*await opened(call, found, "copy-source-"), umask=umask)
+    own_class = await _class_to_keep(call, found) if _is_same_key(origin, call) else None
+    return Source(*await opened(call, found, "copy-source-"), umask=umask, own_class=own_class)
+
+
+def _is_same_key(one: Call, other: Call) -> bool:
+    return (one.bucket.name, one.key) == (other.bucket.name, other.key)
+
+
+async def _class_to_keep(call: Call, found: Found) -> tuple[int, str] | None:
+    """Return the number and name of the object's class, if it has a key that its directory lacks.
+
+    Programs copy an object onto itself to change its metadata, or to bring back a version.
+    """
+    known, own = await call.parts.objects.classes_at(call.bucket, call.key), found.attributes
+    if not key_of(own.storage_class) or key_of(await known.given(call.bucket, call.key)):
+        return None
+    return own.storage_class, await known.name(own.storage_class)
 
 
 def _copies_tags(call: Call) -> bool:
@@ -405,6 +422,7 @@ class Source:
     found: Found
     sealer: Sealer | None
     umask: int = 0  # for the copy
+    own_class: tuple[int, str] | None = None  # see `_class_to_keep`
 
     async def pieces(self, call: Call, start: int, stop: int) -> AsyncGenerator[Buffer]:
         """Its decrypted bytes."""
@@ -449,6 +467,8 @@ async def copy_object(call: Call) -> Response:
     if is_same and not changes and origin.is_as_good(new):
         text = "a copy onto itself has to change something: metadata, say"
         raise S3Error("InvalidRequest", text)
+    if origin.own_class and not call.header(classes.HEADER):
+        record.storage_class, record.class_name = origin.own_class
     old = decode(source.record.encode())
     if not replaces:
         record.headers, record.meta = old.headers, old.meta

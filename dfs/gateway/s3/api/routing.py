@@ -22,6 +22,7 @@ from dfs.gateway.s3.api.settings_calls import (
     fixed,
     refused,
     removed,
+    unchanged,
     without,
 )
 from dfs.gateway.s3.errors import S3Error
@@ -93,6 +94,22 @@ _BUCKET: Mapping[tuple[str, str], Named] = {
     ("PUT", "notification"): (
         "PutBucketNotificationConfiguration",
         settings_calls.put_notification,
+    ),
+    ("PUT", "requestPayment"): (
+        "PutBucketRequestPayment",
+        unchanged(
+            "RequestPaymentConfiguration", {"Payer": "BucketOwner"}, "s3:PutBucketRequestPayment"
+        ),
+    ),
+    ("PUT", "logging"): (
+        "PutBucketLogging",
+        unchanged("BucketLoggingStatus", {}, "s3:PutBucketLogging"),
+    ),
+    ("PUT", "accelerate"): (
+        "PutBucketAccelerateConfiguration",
+        unchanged(
+            "AccelerateConfiguration", {"Status": "Suspended"}, "s3:PutAccelerateConfiguration"
+        ),
     ),
     ("PUT", "replication"): ("PutBucketReplication", refused("NotImplemented", _ONE_CLUSTER)),
     ("PUT", "website"): ("PutBucketWebsite", refused("NotImplemented", _NO_PAGES)),

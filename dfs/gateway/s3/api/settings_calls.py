@@ -455,6 +455,19 @@ def fixed(root: str, value: dict[str, Any], action: str) -> Callable[[Call], Any
     return get
 
 
+def unchanged(root: str, value: dict[str, Any], action: str) -> Callable[[Call], Any]:
+    """Accepts such a configuration if it is empty, or says what is so anyway."""
+
+    async def put(call: Call) -> Response:
+        call.must(action)
+        asked = xml.read(await call.payload.whole(DOCUMENT_MAX_BYTES), root)
+        if any(one and one != value.get(name) for name, one in asked.items()):
+            raise S3Error("NotImplemented", f"the {root} of a bucket cannot be changed here")
+        return Response(200)
+
+    return put
+
+
 def without(code: str, what: str, action: str) -> Callable[[Call], Any]:
     """Answers for a configuration that no bucket has.
 

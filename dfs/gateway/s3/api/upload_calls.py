@@ -66,7 +66,9 @@ async def create(call: Call) -> Response:
 
 async def _upload(call: Call) -> Upload:
     await _must_go_on(call)
-    return await _own(call)
+    upload = await _own(call)
+    encryption.check_upload(call, upload.record.sealed)
+    return upload
 
 
 async def _must_go_on(call: Call) -> None:
@@ -119,6 +121,9 @@ async def copy_part(call: Call) -> Response:
     upload, number = await _upload(call), call.number("partNumber")
     sealer = await encryption.for_old(call, upload.record.sealed)
     origin = await source_of(call)
+    if origin.own_class and upload.record.storage_class is None:
+        text = f"the object would lose the key of its storage class {origin.own_class[1]}"
+        raise S3Error("InvalidRequest", f"{text}: name a class when you begin the upload")
     source = origin.found
     start, stop = 0, source.size_bytes
     given = call.header("x-amz-copy-source-range")
@@ -147,6 +152,7 @@ async def complete(call: Call) -> Response:
     wanted = _completion(call, await call.payload.whole(DOCUMENT_MAX_BYTES))
     try:
         upload = await _own(call)
+        encryption.check_upload(call, upload.record.sealed)
         await encryption.for_old(call, upload.record.sealed)
         async with call.notice("ObjectCreated:CompleteMultipartUpload") as notice:
             found = await call.parts.uploads.complete(

@@ -53,6 +53,13 @@ async def for_new(call: Call) -> Sealer | None:
     return Sealer(Sealed(kind, nonce.hex(), key_id, _check(key, nonce, name)), key)
 
 
+def check_upload(call: Call, sealed: Sealed | None) -> None:
+    """Raise S3Error for a plain upload in parts, if its bucket encrypts by default by now."""
+    if sealed is None and _by_default(call.bucket.settings.get(CONFIGURATION))[0]:
+        text = "the bucket has begun to encrypt since this upload began: abort it, and begin again"
+        raise S3Error("InvalidRequest", text)
+
+
 def _must_be_known(kind: str, key_id: str) -> None:
     if kind not in (OURS, NAMED):
         raise S3Error("InvalidArgument", f"objects are encrypted with {OURS} or {NAMED}")

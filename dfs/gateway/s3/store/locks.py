@@ -28,7 +28,7 @@ def of_headers(call: Call) -> Lock:
         call.header("x-amz-object-lock-retain-until-date"),
     )
     hold = call.header("x-amz-object-lock-legal-hold").upper()
-    if (mode or until or hold) and not call.bucket.locks:
+    if (mode or until or hold not in ("", "OFF")) and not call.bucket.locks:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
     if hold not in ("", "ON", "OFF"):
         raise S3Error("InvalidArgument", "a legal hold is ON or OFF")
