@@ -201,6 +201,29 @@ def test_an_expired_session_loses_its_files_and_nothing_else(tmp_path: Path) -> 
     play(tmp_path, scene, knobs=CHUNKS)
 
 
+def test_a_read_that_outlasts_its_session_and_file_fails_with_estale(tmp_path: Path) -> None:
+    async def scene(s: Scene) -> None:
+        async with s.mount() as client, s.command() as other:
+            written = await create(other)
+            await written.write(0, pattern(4 * MIB))
+            await written.close()
+            file = await client.open_file(written.inode, ROOT, write=False)
+            s.world.isolate("mount")
+
+            async def read() -> None:
+                with pytest.raises(Failure) as caught:
+                    await file.read(3 * MIB, 1)
+                assert caught.value.errno == errno.ESTALE
+
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(read)
+                await other.perform(Unlink(other.root_inode, b"file", ROOT))
+                await s.clock.sleep(15)
+                s.world.heal()
+
+    play(tmp_path, scene, knobs=CHUNKS)
+
+
 def test_the_session_outlives_idle_times(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.mount() as client:

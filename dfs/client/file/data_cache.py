@@ -86,6 +86,16 @@ class KnownFile:
         if self.lost is not None:
             raise copy_of(self.lost)
 
+    def _raise_if_gone(self, failure: Failure) -> None:
+        """Raise ESTALE for ENOENT: the masters keep an open inode as long as its session lives."""
+        if failure.errno != errno.ENOENT:
+            return
+        self.must_not_be_lost()
+        if is_history(self.inode):
+            raise self._snapshot_is_gone() from failure
+        text = f"inode {self.inode} is gone, and with it the session that had it open"
+        raise Failure(Code.NO_SESSION, text, errno=errno.ESTALE) from failure
+
     async def lasting[**P, T](
         self, call: Callable[Concatenate[Self, P], Awaitable[T]], *args: P.args, **named: P.kwargs
     ) -> T:
@@ -95,8 +105,9 @@ class KnownFile:
             try:
                 file.must_not_be_lost()
                 return await call(file, *args, **named)
-            except Failure:
+            except Failure as failure:
                 if file.successor is None:
+                    file._raise_if_gone(failure)
                     raise
             file = file.successor
             await self._shared.until_recovered()
@@ -137,18 +148,13 @@ class KnownFile:
         return row if row.storage_class == self.storage_class else None
 
     async def _ask(self, wanted: Wanted) -> Attributes:
-        """Ask the masters for the row. They keep an open inode as long as this session lives."""
+        """Ask the masters for the row."""
         shared, question = self._shared, partial(queries.attributes, inode=self.inode)
         try:
             row = await shared.rows.ask(question, wanted)
         except Failure as failure:
-            if failure.errno != errno.ENOENT:
-                raise
-            self.must_not_be_lost()
-            if is_history(self.inode):
-                raise self._snapshot_is_gone() from failure
-            text = f"inode {self.inode} is gone, and with it the session that had it open"
-            raise Failure(Code.NO_SESSION, text, errno=errno.ESTALE) from failure
+            self._raise_if_gone(failure)
+            raise
         if shared.recovery and not shared.leases.valid() and shared.locking.holds_any():
             # They also answer a session that is over, so this may be the next holder's work.
             await shared.leases.until_valid()
