@@ -548,7 +548,7 @@ class Client(Files):
         """
         await self.shared.commit()
         if inode and (mount := self.shared.recovery) and mount.waiting:
-            await mount.until_applied(inode)
+            await mount.until_named(inode)
         if inode and inode not in self._files and (history := self._history_of(inode)):
             history.errors.raise_unreported()
 

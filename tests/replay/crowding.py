@@ -5,12 +5,15 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from dfs.client.replay.repetition import Repetition
+from dfs.errors import os_failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.sessions import DropSession
 from dfs.messages.trash import SetKeep
 from master.clients.requests import Clients
 from master.state import remains
+from tests.erasure.rig import Site, marked
 from tests.replay import rig
 from tests.replay.crossings import with_credential
 from tests.replay.rig import ANN
@@ -83,11 +86,13 @@ async def no_name_gets_ahead_of_data_that_a_replay_has_no_space_for(s):
         pass
     await s.expect({b"saved": b"old", b"tmp": b""})
     await refused(s, s.ann.perform, ops.Unlink(s.top, b"tmp", ANN))
+    await refused(s, s.ann.commit, s.top)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(s.ann.commit, s.top)
+        nursery.start_soon(s.ann.sync_all)
         await s.clock.sleep(5.0)
-        assert nursery.child_tasks, "the directory is synced without its names"
+        assert nursery.child_tasks, "the mount is synced without its names"
         s.empty_disks()
+    await s.ann.commit(s.top)
     await s.expect({b"first": LARGE, b"saved": OTHER})
 
 
@@ -179,3 +184,41 @@ async def what_a_lock_may_guard_does_not_wait_for_space(s):
     await s.ann.flush_all()
     report = await s.expect({b"data": b"", b"journal": b"undo"}, {b"data": LARGE})
     assert "space was lacking" in report
+
+
+@scene()
+async def what_waits_for_space_does_not_outlast_its_erasure(s):
+    site, marker = Site(s.cluster, s.bob), b"to be forgotten"
+    await closed_file(s, b"secret", LARGE + marked(marker))
+    async with away_until_full(s):
+        pass
+    await site.begin(b"/top/secret")
+    await s.clock.sleep(5.0)
+    s.empty_disks()
+    await s.ann.flush_all()
+    await s.expect({})
+
+
+@scene(gather_s=8.0)
+async def a_call_that_has_waited_checks_the_file_that_has_its_name_now(s):
+    await (await s.file(b"saved", b"old")).close()
+    await rig.put(s.ann, s.top, b"tmp", LARGE, ANN)
+    await s.ann.perform(ops.Rename(s.top, b"tmp", s.top, b"first", 0, ANN))
+    second = await rig.put(s.ann, s.top, b"tmp", OTHER, ANN)
+    async with away_until_full(s):
+        pass
+    put, has_space = Repetition._put, False
+
+    async def put_only_first(self, file, write, row, *, is_changed):
+        if file.inode == second or not has_space:
+            raise os_failure(errno.ENOSPC)
+        await put(self, file, write, row, is_changed=is_changed)
+
+    with Taps() as taps:
+        taps.replace(Repetition, "_put", put_only_first)
+        s.empty_disks()
+        await s.clock.sleep(5.0)
+        has_space = True
+        await refused(s, s.ann.perform, ops.Rename(s.top, b"tmp", s.top, b"saved", 0, ANN))
+    await s.ann.sync_all()
+    await s.expect({b"first": LARGE, b"saved": b"old", b"tmp": OTHER})

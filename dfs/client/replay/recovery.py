@@ -15,6 +15,7 @@ import stat
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import batched
 
 import trio
 
@@ -39,6 +40,7 @@ from dfs.client.replay.unmade_names import UnmadeNames
 from dfs.errors import FREEING_S, SAVED_ASIDE, Code, Failure, ignoring
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Done
+from dfs.messages.erasure import FOUND_MAX, Erased, FindErased
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
@@ -46,7 +48,7 @@ from dfs.rpc.calls import copy_of
 from dfs.rpc.codec import decode
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import REMAINS
+from dfs.upgrade.levels import ERASED_INODES, REMAINS
 
 log = logging.getLogger(__name__)
 
@@ -511,12 +513,16 @@ class Recovery:
         self.waiting.remove(case)
         self._attempted.notify_all()
 
-    async def until_applied(self, directory: int = 0) -> None:
-        """Return when no entry waits for space, or none of the names in that directory."""
+    async def until_applied(self) -> None:
+        """Return when no entry waits for space."""
         await self._shared.until_recovered()
-        while any(not directory or directory in one.postponed.directories for one in self.waiting):
+        while self.waiting:
             await self._attempted.wait()
             await self._shared.until_recovered()
+
+    async def until_named(self, directory: int) -> None:
+        """Like `until_whole`, for its names. A kernel keeps the directory locked meanwhile."""
+        await self._until_clear(lambda case: directory in case.postponed.directories)
 
     async def until_whole(self, inode: int) -> None:
         """Return when nothing of the file waits for space. Raises ENOSPC or EDQUOT."""
@@ -524,8 +530,11 @@ class Recovery:
             lambda case: not case.postponed.inodes.isdisjoint(case.numbers_of(inode))
         )
 
-    async def _until_clear(self, is_in_way: Callable[[_Case], bool]) -> None:
-        """Refuse only after a further attempt, since room may just have been made."""
+    async def _until_clear(self, is_in_way: Callable[[_Case], bool]) -> bool:
+        """Refuse only after a further attempt, since room may just have been made.
+
+        Returns whether it has waited.
+        """
         for case in self.waiting:
             if not is_in_way(case):
                 continue
@@ -537,8 +546,9 @@ class Recovery:
                 text = "changes of this file from before an outage wait for space"
                 raise Failure(Code.DISK, text, errno=case.postponed.errno)
             await self._shared.until_recovered()
-            return await self._until_clear(is_in_way)
-        return None
+            await self._until_clear(is_in_way)
+            return True
+        return False
 
     async def _attempt_unless_postponed[O: ops.Operation, A](
         self, attempt: Callable[[O, ClientSession], Awaitable[A]], operation: O, at: ClientSession
@@ -556,7 +566,8 @@ class Recovery:
             ]
             return case.postponed.concerns(operation, numbers)
 
-        await self._until_clear(is_in_way)
+        if await self._until_clear(is_in_way):  # the names may lead to other files by now
+            return await self._attempt_unless_postponed(attempt, operation, at)
         answer = await attempt(operation, at)
         if type(operation) is ops.Unlink and rows and rows[0].nlink == 1:
             for case in self.waiting:
@@ -570,10 +581,7 @@ class Recovery:
         text = f"{len(unapplied)} changes were not applied after this mount was cut off"
         text += ": look for a folder named dfs-unsaved-*, or see the mount's log"
         failure = Failure(Code.NO_SESSION, text, errno=errno.EIO, detail=SAVED_ASIDE)
-        inodes: dict[int, None] = {}
-        for entry, _ in unapplied:
-            about = ops.named(entry.numbered.operation) if isinstance(entry, Change) else ()
-            inodes.update(dict.fromkeys(about or (_subject(Unapplied(entry, "")),)))
+        inodes = _inodes_of(unapplied)
         for inode in inodes:
             self._client.note_error(inode, failure)
         self._shared.meter.unapplied_changes += len(unapplied)
@@ -583,6 +591,8 @@ class Recovery:
     async def _rescue(self, unapplied: list[Unapplied], circumstances: Circumstances) -> None:
         shared = self._shared
         async with self._rescuing:
+            if circumstances.knows_inodes and await self._is_any_erased(unapplied):
+                circumstances = dataclasses.replace(circumstances, was_erased=True)
             rescue = Rescue(self.rescuer, self._host, circumstances, self.top)
             await rescue.run(unapplied)
             self._unsaved -= len(unapplied)
@@ -593,6 +603,15 @@ class Recovery:
         for inode, path in rescue.folders.items():
             self._folders[inode] = path
             shared.nursery.start_soon(self._watch, inode)
+
+    async def _is_any_erased(self, unapplied: list[Unapplied]) -> bool:
+        """Heartbeats show an erasure only from its cleaning on. A credential may not ask."""
+        if self._client.rights is None and self._shared.sessions.level >= ERASED_INODES:
+            with ignoring(*Code):
+                for some in batched(_inodes_of(unapplied), FOUND_MAX, strict=False):
+                    if (await self._client.cluster_call(FindErased(some), Erased)).inodes:
+                        return True
+        return False
 
     async def _watch(self, folder: int) -> None:
         """`dfs status` names a rescue folder until it is removed."""
@@ -609,6 +628,15 @@ class Recovery:
             self._folders.pop(folder, None)
             if not (self._folders or self._unsaved):
                 self._unmade.makers.clear()
+
+
+def _inodes_of(unapplied: list[Unapplied]) -> list[int]:
+    """The files and directories that these entries name."""
+    inodes: dict[int, None] = {}
+    for entry, _ in unapplied:
+        about = ops.named(entry.numbered.operation) if isinstance(entry, Change) else ()
+        inodes.update(dict.fromkeys(about or (_subject(Unapplied(entry, "")),)))
+    return list(inodes)
 
 
 def _subject(one: Unapplied) -> int:
