@@ -4,6 +4,9 @@ Invariant: the journal has writes of a file only while this client owns that fil
 can change it before this client's lease has ended, and the fact `("valid",)` says when that is at
 the earliest. A file whose ctime is older takes its writes again without harm (`takeover`).
 
+Writes that a replay has not stored yet, as for lack of space, stay here as well. Others may change
+their file meanwhile, so the fact `("valid", INODE)` keeps the time of the lease that they had.
+
 A file's writes are in segments `INODE.NUMBER.writes`, in the order of their numbers. A segment has
 the magic `DFSWRITE` and the version 1, in one byte. Each write follows as `_HEAD` (offset, length,
 the writer's uid, and whether it has appended) and its data. An incomplete one was not answered.
@@ -78,6 +81,7 @@ class Journal:
         self._client, self._leases = client, client.shared.leases
         self._directory, self._facts = directory, facts
         self._files: dict[int, _File] = {}
+        self._unstored: dict[int, list[Path]] = {}  # segments from an earlier session
         self.open: dict[int, list[OpenFile]] = {}  # by inode
         self._session = client.shared.sessions.current
         self._leases.around_release = self.settle
@@ -91,15 +95,29 @@ class Journal:
                 self.note_validity()
 
     def _follow_session(self) -> None:
-        """The client replays the writes of a session that has ended. Until then they stay here."""
+        if self._follow_replay():
+            self._facts.put(SESSION, self._session.number)
+
+    def _follow_replay(self) -> bool:
+        """Drop the writes that a replay has stored. False while the mount waits for one."""
         if self._client.shared.leader.holds_requests:
-            return
+            return False
         if self._session is not (current := self._client.shared.sessions.current):
             self._session = current
             for inode in list(self._files):
-                self._drop(inode, self._seal(inode))
+                self._facts.put(("valid", inode), self._facts.get(int, *VALID))
+                self._unstored[inode] = self._seal(inode)
+                del self._files[inode]
             self.on_next_session()
-        self._facts.put(SESSION, current.number)
+        recovery = self._client.shared.recovery
+        for inode in [one for one in self._unstored if not (recovery and recovery.holds(one))]:
+            self._drop_unstored(inode)
+        return True
+
+    def _drop_unstored(self, inode: int) -> None:
+        for path in self._unstored.pop(inode):
+            path.unlink(missing_ok=True)
+        self._facts.put(("valid", inode), None)
 
     def note_validity(self) -> None:
         """Record until when nobody else can change what this client owns."""
@@ -110,6 +128,8 @@ class Journal:
     async def add(self, inode: int, offset: int, data: Buffer, uid: int, *, appends: bool) -> None:
         """Keep a write that the client has just taken. If it cannot be kept, it is flushed."""
         self.note_validity()
+        if inode in self._unstored:  # they wait for a rescue, and must not undo this write
+            self._drop_unstored(inode)
         if self._leases.is_ours(inode) and self._leases.left_s() > 1 and self._may_keep(inode):
             file = self._files.setdefault(inode, _File())
             with suppress(OSError):
@@ -146,8 +166,9 @@ class Journal:
         finally:
             for inode in inodes:
                 self.note_errors(inode)
-        for inode, paths in sealed.items():
-            self._drop(inode, paths)
+        if self._follow_replay():
+            for inode, paths in sealed.items():
+                self._drop(inode, paths)
 
     def note_errors(self, inode: int) -> None:
         has_failed = any(file.fails_sync for file in self.open.get(inode, ()))

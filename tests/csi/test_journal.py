@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack, suppress
+
 import pytest
 
+from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.namespace.records import Inode, key
 from dfs.namespace.tables import INODES
-from fuse.resuming.journal import Journal, segments
+from fuse.resuming import takeover
+from fuse.resuming.journal import Journal, JournaledFile, segments
 from fuse.resuming.state import Facts
+from tests.replay.crowding import away_until_full
+from tests.replay.scenes import LARGE, Stage
 from tests.simulation.cluster import Knobs
+from tests.support import scenarios
 from tests.support.sim_packs import Packs, simulate
 
 
@@ -34,3 +41,38 @@ def test_a_write_to_a_file_with_a_key_is_flushed_and_not_journalled(tmp_path, ha
         p.files[b"f"] = data
 
     simulate(tmp_path, 3, scenario, knobs=Knobs())
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_writes_stay_on_the_disk_while_their_replay_waits_for_space(
+    tmp_path, expected_logs, is_replaced
+):
+    expected_logs("")
+    (directory := tmp_path / "journal").mkdir()
+
+    async def scenario(cluster) -> None:
+        async with AsyncExitStack() as stack:
+            await (s := Stage(cluster, stack, {})).begin()
+            facts = Facts(directory)
+            journal = Journal(s.ann, directory, facts)
+            file = JournaledFile(await s.file(b"log"), journal)
+            await file.append(LARGE)
+            async with away_until_full(s):
+                pass
+            with suppress(Failure):
+                await file.close()
+            await journal.settle_all()
+            assert list(segments(directory)) == [file.inode]
+            if is_replaced:
+                s.cut()
+            s.empty_disks()
+            if is_replaced:
+                await s.clock.sleep(10.0)
+                assert not await takeover.replay(s.bob, directory, facts)
+            else:
+                await s.ann.shared.recovery.until_applied()
+                await journal.settle_all()
+            assert not segments(directory)
+            await s.expect({b"log": LARGE})
+
+    scenarios.simulate(tmp_path, scenario, masters=1)

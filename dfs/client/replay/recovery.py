@@ -162,6 +162,11 @@ class Recovery:
         count = self._unsaved + sum(len(case.postponed.entries) for case in self.waiting)
         return count + sum(len(one.changes) + len(one.writes) for one in leftovers)
 
+    def holds(self, inode: int) -> bool:
+        """Whether changes of the file wait for space, or for their rescue."""
+        is_postponed = any(inode in case.postponed.inodes for case in self.waiting)
+        return is_postponed or (self._unsaved > 0 and inode in self._left_out)
+
     async def until_rescued(self) -> None:
         await self.until_applied()
         async with self._rescuing:

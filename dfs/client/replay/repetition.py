@@ -355,7 +355,9 @@ class Repetition:
         if isinstance(operation, ops.SetAttributes) and _sets_mtime(operation):
             self._mtimes.pop(operation.inode, None)
         if isinstance(operation, ops.Unlink) and (row := change.found[0]) and row.nlink == 1:
-            self.dropped |= self.postponed.inodes & {row.number}
+            now = client.known_row(row.number)  # others may have linked it since
+            if not (now and now.nlink):
+                self.dropped |= self.postponed.inodes & {row.number}
 
     def _note_made(self, number: int, row: Attributes) -> None:
         """A credential may use a number only in the session that has it, and in rising order."""
