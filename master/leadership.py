@@ -167,8 +167,8 @@ class Leadership:
         self.resync.on_resynced = self.leases.size_recovery.note_resynced
         self.repair = Repair(shared, self.chunkservers, self.resync)
         self.deletions = Deletions(shared, self.chunkservers)
-        self.trash = Trash(shared, self.leases, self.chunkservers)
         self._names = NameIndex(shared, self.leases)
+        self.trash = Trash(shared, self.leases, self.chunkservers, self._names.want)
         self.feed = FeedReader(shared, self.leases, self._names.want)
         self.audit = AuditService(shared, self.leases, self._names.want)
         self.credentials = CredentialService(shared, self.leases)

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 _FOR_ALL = 0o111  # times a permission: that one for owner, group and others
+_QUESTIONS_MAX = 8  # about one inode; each takes it further along a line that is being changed
 
 
 def note_place(client: Client, inode: int, directory: int, name: bytes) -> None:
@@ -85,20 +86,39 @@ async def _kept_permissions(client: Client, caller: Credentials, then: Attribute
     if named is not None and named.inode == inode:
         return _allowed_by(named, caller)
     now = await _unless_gone(client.attributes(inode))
-    living = now if now is not None and now.nlink else None
     if now and caller.uid == now.uid:
         return READ | EXECUTE
-    kept, is_in_trash = _allowed_by(now, caller) if now else READ | EXECUTE, False
+    kept = _allowed_by(now, caller) if now else READ | EXECUTE
     if (await client.client_of(inode)).level >= CLOSED_PAST:
         directory = in_slot(slot_of(then.inode), place[0]) if place else then.inode
-        name = place[1] if place else b""
-        asked = JudgePast(then.inode, then.mode, then.uid, directory, name, then.ctime_ns, caller)
-        judged = await client.cluster_call(asked, Judged)
-        is_in_trash = judged.is_kept
-        kept &= judged.permissions if is_in_trash or not living else READ | EXECUTE
-    if living and place and not is_in_trash:
-        return kept if await _reaches(client, caller, living, place[0]) else 0
+        where = directory, place[1] if place else b""
+        top = client.root_inode
+        asked = JudgePast(then.inode, then.mode, then.uid, *where, then.ctime_ns, caller, top)
+        return kept & await _judged(client, asked)
+    if now and now.nlink and place:  # the leader cannot follow a file yet
+        return kept if await _reaches(client, caller, now, place[0]) else 0
     return kept
+
+
+async def _judged(client: Client, asked: JudgePast) -> int:
+    """Ask the leader, and again if clients had not committed a change of what it has looked at.
+
+    Reading an inode here makes another client commit. After that it needs no second look.
+    """
+    checked = set[int]()
+    for _ in range(_QUESTIONS_MAX):
+        judged = await client.cluster_call(asked, Judged)
+        new = [one for one in judged.seen if one[0] not in checked]
+        checked.update(inode for inode, _ in new)
+        if all([await _is_unchanged(client, *one) for one in new]):
+            return judged.permissions
+    return 0
+
+
+async def _is_unchanged(client: Client, inode: int, ctime_ns: int) -> bool:
+    with ignoring(errno.ENOENT, errno.ESTALE, errno.EACCES):
+        return (await client.attributes(inode)).ctime_ns == ctime_ns
+    return False
 
 
 def _allowed_by(now: Attributes, caller: Credentials) -> int:

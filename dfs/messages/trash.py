@@ -307,7 +307,7 @@ class JudgePast(Message, tag=1721):
     """What may the caller still do with an inode that has left its name? Answers `Judged`.
 
     From level 22 on. `inode` and `directory` are those of a snapshot, and `since_ns` is the inode's
-    last change before that.
+    last change before that. The client sees no directory above `top`.
     """
 
     inode: int
@@ -317,13 +317,14 @@ class JudgePast(Message, tag=1721):
     name: bytes
     since_ns: int
     caller: Credentials
+    top: int
 
 
 class Judged(Message, tag=1722):
-    """`permissions` has READ and EXECUTE. `is_kept`: the trash has the inode under that name."""
+    """`permissions` has READ and EXECUTE. It rests on the inodes in `seen`, with their ctimes."""
 
     permissions: int
-    is_kept: bool
+    seen: tuple[tuple[int, int], ...]
 
 
 class GetSight(Message, tag=1723):

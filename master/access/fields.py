@@ -285,7 +285,16 @@ _classify(
     above_ns=MOMENT,
 )
 _classify(trash.ListEmptied, **_TRASH, after=NAME, above_ns=MOMENT)
-_classify(trash.JudgePast, **_TRASH, inode=INODE, mode=SMALL, uid=SMALL, name=NAME, since_ns=MOMENT)
+_classify(
+    trash.JudgePast,
+    **_TRASH,
+    inode=INODE,
+    mode=SMALL,
+    uid=SMALL,
+    name=NAME,
+    since_ns=MOMENT,
+    top=NUMBER,
+)
 _classify(trash.FindLosses, top=INODE, after=NUMBER)
 _classify(trash.ShowLost, **_TRASH, name=NAME, id=NUMBER, above_ns=MOMENT)
 _classify(trash.GetKeep, directory=INODE)

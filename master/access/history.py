@@ -14,7 +14,16 @@ from msgspec.structs import replace
 
 from dfs.errors import Failure
 from dfs.messages.snapshots import CreateSnapshot, Creating, Snapshot, Snapshots
-from dfs.messages.trash import BringBack, FindLosses, JudgePast, Kept, ListLost, Losses, RestorePage
+from dfs.messages.trash import (
+    BringBack,
+    FindLosses,
+    Judged,
+    JudgePast,
+    Kept,
+    ListLost,
+    Losses,
+    RestorePage,
+)
 from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
 from dfs.namespace.refusals import refusal
@@ -66,7 +75,10 @@ class HistoryRules:
         others = [message.below, message.place] if isinstance(message, ListLost) else []
         others += [message.inode] if isinstance(message, JudgePast) else []
         self._check(scope, request, message.directory, *filter(None, others))
-        return self._answer(scope, request)
+        answer = self._answer(scope, request)
+        if isinstance(answer, Judged):
+            return replace(answer, seen=tuple(one for one in answer.seen if scope.reaches(one[0])))
+        return answer
 
     def restore(self, scope: Scope, _: Handler, request: Request) -> Any:
         message: BringBack | RestorePage = request.message

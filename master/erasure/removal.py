@@ -39,6 +39,7 @@ from master.state.erasure.commands import BlankOldLists, DropTraces, RemoveNames
 from master.state.erasure.records import Erasure, Spot, Stage
 from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror, site_of
+from master.state.trash import fates
 from master.state.trash.records import key_of
 from master.tables import SETTINGS
 
@@ -173,6 +174,9 @@ class Removal:
         async for at, value in paged(self._tables, SETTINGS, *prefixed(name_ages.MOVED)):
             at = at.removeprefix(name_ages.MOVED)
             if is_erased(*_spot(at)) or name_ages.Age.decode(value).inode in selection.taken:
+                ages.append(at)
+        async for entry, _ in paged(self._tables, SETTINGS, *prefixed(fates.WAITING)):
+            if (at := fates.name_in(entry))[8:] and is_erased(*_spot(at)):
                 ages.append(at)
         for some in self._ledger.batches(ages):
             await self._ledger.commit(DropTraces(ages=some))

@@ -1,6 +1,6 @@
 """Decides what a user gets of the past: only what was open then, and is open now.
 
-`is_still_open` judges what has become of a file, for snapshots, the trash and versions alike.
+`Line` judges what has become of a file, for snapshots, the trash and versions alike.
 `sight` hides what was lost while a directory was closed (`master.state.trash.openings`), and what a
 mark of `dfs.namespace._private_history` covers. A snapshot needs none: it has the old directories.
 """
@@ -8,21 +8,27 @@ mark of `dfs.namespace._private_history` covers. A snapshot needs none: it has t
 from __future__ import annotations
 
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import dropwhile
 from typing import NamedTuple
 
+from dfs.errors import Code, Failure
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
 from dfs.messages.trash import How
 from dfs.namespace import _private_history
 from dfs.namespace.permissions import EXECUTE, READ, may, owns, still_allows
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import decode_entry, key
+from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.tables import DENTRIES, Readable
-from master.state import name_index
-from master.state.trash import Found, Lost, closings, openings, records
+from master.state import name_index, past
+from master.state.trash import Found, Lost, fates, heirs, openings, records
+from master.state.trash.fates import Fate, Left, Vacancy
+from master.state.trash.openings import Barrier
 
 NAMES_MAX = 16  # of one file
+LINKS_MAX = 256  # of one file, that are tried for a way to it
 
 
 class Sight(NamedTuple):
@@ -49,6 +55,14 @@ class Earlier(NamedTuple):
     since_ns: int
 
 
+class _Step(NamedTuple):
+    """An inode to judge. `is_reached`: the way to it needs no check, or has one of its own."""
+
+    inode: int
+    want: int
+    is_reached: bool = False
+
+
 def sight(tables: Readable, caller: Credentials, *holders: int, above_ns: int = 0) -> Sight:
     """For a file, also pass its directory if that is known: the index of names may be off.
 
@@ -68,18 +82,137 @@ def sight(tables: Readable, caller: Credentials, *holders: int, above_ns: int = 
     return Sight(caller.uid, max(times))
 
 
-def is_still_open(tables: Readable, caller: Credentials, earlier: Earlier, want: int) -> bool:
-    """Whether the caller has a permission for all that has become of an inode, or owns it."""
-    own = find_inode(tables, earlier.inode)
-    last = [] if own and own.nlink else closings.barriers(tables, earlier.inode)
-    owners = (one.uid for one in last if one.until_ns == closings.OWN)
-    if caller.uid == (own.uid if own else next(owners, earlier.uid)):
+class NamesMissing(Failure):
+    """A file has a name that only the index of names can find."""
+
+
+@contextmanager
+def wanting_names(want_names: Callable[[], None]) -> Iterator[None]:
+    """Have the index made if a check lacks it. The client repeats its request."""
+    try:
+        yield
+    except NamesMissing:
+        want_names()
+        raise
+
+
+class Line:
+    """All that has become of an earlier inode (`master.state.trash.heirs`), for one caller.
+
+    The caller has come through `top` and the directories above the earlier name, so these are not
+    judged again. `seen` has the change times of the present inodes on which the answers rest.
+    """
+
+    def __init__(
+        self, tables: Readable, caller: Credentials, earlier: Earlier, top: int = ROOT_INODE
+    ) -> None:
+        self._tables, self._caller, self._earlier = tables, caller, earlier
+        places = directories_of(tables, earlier.holder)
+        self._passed = {top, *(one.number for at in places for one in openings.upwards(tables, at))}
+        self.seen: dict[int, int] = {}
+
+    def is_open(self, want: int) -> bool:
+        """Whether the caller owns the inode, or has the permission for it and all its heirs."""
+        earlier = self._earlier
+        fate = fates.find(self._tables, earlier.inode)
+        own = find_inode(self._tables, earlier.inode) or (fate and fate.own)
+        if self._caller.uid == (own or earlier).uid:
+            return True
+        if own and not still_allows(own, self._caller, want):
+            return False
+        due, done = list(self._first_steps(want)), set[_Step]()
+        while due:
+            if (step := due.pop()) not in done:
+                done.add(step)
+                if not self._admits(step, due):
+                    return False
         return True
-    later = (find_inode(tables, one) for one in _successors(tables, earlier))
-    alike = (one for one in later if one and stat.S_IFMT(one.mode) == stat.S_IFMT(earlier.mode))
-    if not all(still_allows(one, caller, want) for one in (own, *alike) if one):
-        return False
-    return all(still_allows(one, caller, EXECUTE if one.is_above else want) for one in last)
+
+    def _first_steps(self, want: int) -> Iterator[_Step]:
+        """Yield the inode, and the later holders of its name unless its fate has all of them."""
+        tables, earlier = self._tables, self._earlier
+        first = earlier.inode if earlier.name else earlier.holder
+        fate, is_named = fates.find(tables, first), past.is_named(tables, first)
+        if earlier.name:
+            places = [(earlier.holder, earlier.name)]
+        else:  # the caller has come to the file itself
+            places = [] if is_named else list(records.lost_names(tables, first, NAMES_MAX))
+        losses = (lost for place in places for _, lost in records.of_name(tables, *place))
+        left = [heirs.left_by(lost) for lost in losses if lost.inode == first]
+        has_passed_on = not fate and bool(left) and left[-1] != Left.REMOVED
+        yield _Step(first, want, is_reached=has_passed_on or not earlier.name)
+        if is_named and not left:
+            return
+        # One that was moved and then removed may have been saved by hand under its old name.
+        if fate is None or (fate.moved_to and fate.left == Left.REMOVED):
+            for holder, name in (one for one in places if one[1]):
+                self._look_at(holder)
+                named = earlier._replace(inode=first, holder=holder, name=name)
+                for later in (find_inode(tables, one) for one in _successors(tables, named)):
+                    if later and stat.S_ISDIR(later.mode) == stat.S_ISDIR(earlier.mode):
+                        yield _Step(later.number, want, self._has_name(later, holder, name))
+
+    def _admits(self, step: _Step, due: list[_Step]) -> bool:
+        """Judge one inode, and add those that follow it to `due`."""
+        inode, fate = self._look_at(step.inode), fates.find(self._tables, step.inode)
+        barriers: list[Inode | Barrier] = list(fate.later if fate else ())
+        if (last := inode or (fate and fate.own)) and not (fate and fate.left == Left.REPLACED):
+            barriers.append(last)
+        if not all(still_allows(one, self._caller, step.want) for one in barriers):
+            return False
+        due += (_Step(heir, step.want) for heir in (fate.heirs if fate else ()))
+        for vacancy in fate.vacancies if fate else ():
+            due += self._steps_at(vacancy, step.want)
+        if inode is None or not inode.nlink:
+            return True
+        # If a save has passed it over, its other names are only backups.
+        is_backup = fate is not None and fate.left in (Left.REPLACED, Left.DELETED)
+        if step.is_reached:
+            return still_allows(inode, self._caller, step.want)
+        return (is_backup and not inode.parent) or self._reaches(inode, fate)
+
+    def _steps_at(self, vacancy: Vacancy, want: int) -> Iterator[_Step]:
+        """Yield the present holder of a name, and the directory, which may be gone too."""
+        directory, entry = key_number(vacancy.at), self._tables.get(DENTRIES, vacancy.at)
+        self._look_at(directory)
+        heir = find_inode(self._tables, decode_entry(entry)[0]) if entry else None
+        if heir and stat.S_ISDIR(heir.mode) == vacancy.is_directory:
+            yield _Step(heir.number, want, is_reached=True)
+        elif vacancy.is_spare:
+            return
+        if directory not in self._passed:
+            yield _Step(directory, EXECUTE)
+
+    def _reaches(self, inode: Inode, fate: Fate | None) -> bool:
+        """Whether the caller gets to one of the names of an inode."""
+        if inode.parent:
+            return inode.number in self._passed or self._can_search(inode.parent)
+        if self._has_name(inode, self._earlier.holder, self._earlier.name):
+            return True
+        if fate and fate.left == Left.MOVED and inode.nlink == 1:
+            return self._can_search(fate.moved_to)
+        if not name_index.is_whole(self._tables):
+            raise NamesMissing(Code.OVERLOADED, "the index of names is being made")
+        names = name_index.names_of(self._tables, inode.number, LINKS_MAX)
+        return any(self._can_search(directory) for directory, _ in names)
+
+    def _can_search(self, directory: int) -> bool:
+        for above in openings.upwards(self._tables, directory):
+            if above.number in self._passed:
+                break
+            self.seen[above.number] = above.ctime_ns
+            if not still_allows(above, self._caller, EXECUTE):
+                return False
+        return True
+
+    def _has_name(self, inode: Inode, directory: int, name: bytes) -> bool:
+        entry = self._tables.get(DENTRIES, key(directory) + name)
+        return entry is not None and decode_entry(entry)[0] == inode.number
+
+    def _look_at(self, number: int) -> Inode | None:
+        if (inode := find_inode(self._tables, number)) and inode.nlink:
+            self.seen[number] = inode.ctime_ns
+        return inode
 
 
 def has_been_closed(
@@ -93,17 +226,14 @@ def has_been_closed(
     if stat.S_ISDIR(version.mode):
         return False  # each of its files is judged
     earlier = Earlier(version.number, version.mode, version.uid, holder, name, lost.lost_ns)
-    return not is_still_open(tables, caller, earlier, READ)
+    return not Line(tables, caller, earlier).is_open(READ)
 
 
 def _successors(tables: Readable, earlier: Earlier) -> Iterator[int]:
-    """Editors save a file as another inode, and a later `chmod` reaches only the last one.
+    """Yield the heirs of an inode without a fate: those that have had its name since.
 
-    Some remove the old one first. So only a certain deletion ends the line.
+    Some editors remove the old file first. So only a certain deletion ends the line.
     """
-    if not earlier.name:
-        yield earlier.holder
-        return
 
     def is_before(lost: Lost) -> bool:
         return lost.inode != earlier.inode and lost.lost_ns <= earlier.since_ns

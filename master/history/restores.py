@@ -12,7 +12,7 @@ from __future__ import annotations
 import copy
 import errno
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -33,7 +33,7 @@ from dfs.messages.trash import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
-from master.history._private import has_been_closed, sight
+from master.history._private import has_been_closed, sight, wanting_names
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases
@@ -53,7 +53,8 @@ _Submitted = list[tuple[bool, Waiter]]  # commands, and whether each replaces a 
 class Restores:
     """The handlers that bring names back."""
 
-    def __init__(self, shared: Shared, leases: Leases) -> None:
+    def __init__(self, shared: Shared, leases: Leases, want_names: Callable[[], None]) -> None:
+        self._want_names = want_names
         self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
         self._clock = shared.env.clock
         self._is_limited = False
@@ -77,8 +78,9 @@ class Restores:
         visible = sight(self._tables, asked.caller, *holders, above_ns=asked.above_ns)
         if (lost := dict(versions).get(asked.id)) is not None and visible.includes(lost):
             place = asked.directory, asked.name
-            if has_been_closed(self._tables, asked.caller, *place, (asked.id, lost)):
-                raise os_failure(errno.EACCES, f"the versions of name {asked.to_name!r}")
+            with wanting_names(self._want_names):
+                if has_been_closed(self._tables, asked.caller, *place, (asked.id, lost)):
+                    raise os_failure(errno.EACCES, f"the versions of name {asked.to_name!r}")
             await self._restore_one(asked, lost)
             asked = replace(asked, inode=lost.inode, lost_ns=lost.lost_ns)
         elif not self._is_back(asked):  # a leader may have begun this, and then lost its leadership
@@ -169,7 +171,8 @@ class Restores:
         work = StepWork(self._tables, asked, self._retention_ns())
         step: RestoreStep | None = asked.step
         while step is not None:
-            wanted, rest = work.plan(step)
+            with wanting_names(self._want_names):
+                wanted, rest = work.plan(step)
             for (_, command), answer in zip(wanted, await self.commit(wanted), strict=True):
                 work.count(command, answer)
             if rest is not None and rest.phase == step.phase:

@@ -48,11 +48,12 @@ from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.history._private import (
     Earlier,
+    Line,
     Sight,
     directories_of,
     has_been_closed,
-    is_still_open,
     sight,
+    wanting_names,
 )
 from master.history.restore_steps import Restoring as Restoring
 from master.history.restore_steps import entries, may_see
@@ -73,10 +74,17 @@ HOUR_NS = trees.PART_NS
 class Trash:
     """The handlers of the trash, and the task that empties it."""
 
-    def __init__(self, shared: Shared, leases: Leases, chunkservers: Chunkservers) -> None:
+    def __init__(
+        self,
+        shared: Shared,
+        leases: Leases,
+        chunkservers: Chunkservers,
+        want_names: Callable[[], None],
+    ) -> None:
+        self._want_names = want_names
         self._tables, self._leases = shared.tables, leases
         self.limits = TrashLimits(shared, leases, chunkservers)
-        self.restores = Restores(shared, leases)
+        self.restores = Restores(shared, leases, want_names)
         self.run, self.lacks_space = self.limits.run, self.limits.lacks_space
         chunkservers.frees_space = self.limits.frees_space
 
@@ -215,10 +223,10 @@ class Trash:
         if lost is None or not visible.includes(lost):
             raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
         self._require(lost.inode, asked.caller, READ)
-        if has_been_closed(
-            self._tables, asked.caller, asked.directory, asked.name, (asked.id, lost)
-        ):
-            raise os_failure(errno.EACCES, f"the versions of name {asked.name!r}")
+        place = asked.directory, asked.name
+        with wanting_names(self._want_names):
+            if has_been_closed(self._tables, asked.caller, *place, (asked.id, lost)):
+                raise os_failure(errno.EACCES, f"the versions of name {asked.name!r}")
         if trash.is_kept(self._tables, lost.inode):
             await self._leases.propose(WakeKept(lost.inode))
         return Done()
@@ -227,9 +235,10 @@ class Trash:
         asked: JudgePast = request.message
         inode, holder = present_of(asked.inode), present_of(asked.directory)
         earlier = Earlier(inode, asked.mode, asked.uid, holder, asked.name, asked.since_ns)
-        is_open = partial(is_still_open, self._tables, asked.caller, earlier)
-        kept = (lost.inode for _, lost in trash.of_name(self._tables, holder, asked.name))
-        return Judged(sum(filter(is_open, (READ, EXECUTE))), inode in kept)
+        line = Line(self._tables, asked.caller, earlier, present_of(asked.top))
+        with wanting_names(self._want_names):
+            permissions = sum(filter(line.is_open, (READ, EXECUTE)))
+        return Judged(permissions, tuple(line.seen.items()))
 
     def _get_sight(self, request: Request) -> Sighted:
         asked: GetSight = request.message

@@ -48,6 +48,7 @@ from master.state.past import Past
 from master.state.records import Orphan, OrphanKind
 from master.state.references import refer
 from master.state.transaction import Transaction
+from master.state.trash import fates
 
 EMPTY_DIRECTORY_LINKS = 2
 SWEPT_MAX = 65536  # records per command, whatever the command asks for
@@ -99,6 +100,7 @@ def sweep_past(transaction: Transaction, command: SweepPast) -> Done:
         past = Past(tables, snapshots.catalog(tables))
         past.sweep(deleting, max(1, min(command.limit, SWEPT_MAX)))
         _follow_extents(transaction, {}, past.references)
+        fates.tidy(tables, *past.dropped)
     return Done()
 
 

@@ -14,6 +14,7 @@ from master.state import deferred_sizes, effects, feed, sessions, trash, volumes
 from master.state.commands import ReapOrphans
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
+from master.state.trash import fates
 
 UNITS_MAX = 65536  # per command, whatever the command asks for
 
@@ -69,4 +70,5 @@ def _reap_inode(transaction: Transaction, number: int, budget: int) -> tuple[int
     if finished:
         deferred_sizes.forget(transaction.tables, number)
         trash.forget_days(transaction.tables, number)
+        fates.note_freed(transaction.tables, inode)
     return cost, finished

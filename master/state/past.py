@@ -21,8 +21,6 @@ Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number
 
     "snap p", row, # number               the byte of the format, 1, then the value; none: absent
     "snap i", # holder, row, # number     the byte of the format
-    "snap q", # inode                     `master.state.trash.closings`; it goes with the last
-                                          record of the inode's own row
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable
 from master.state import snapshots
 from master.tables import SETTINGS, Tables
 
-PAST, INDEX, CLOSINGS = b"snap p", b"snap i", b"snap q"
+PAST, INDEX = b"snap p", b"snap i"
 _CODES = {table: bytes([code]) for code, table in enumerate(ROW_TABLES)}
 _ABSENT = bytes([FORMAT])
 
@@ -200,6 +198,18 @@ def is_named(rows: Readable, inode: int) -> bool:
     return _has_name(rows.get(INODES, key(inode)))
 
 
+def has_changed(tables: Readable, inode: int) -> bool:
+    """Whether a snapshot has the inode with another row than the present one."""
+    return any(_has_name(row) for _, row in _records(tables, INODES, key(inode), 0))
+
+
+def is_in_a_snapshot(tables: Readable, inode: int, catalog: snapshots.Catalog) -> bool:
+    """A low number is not enough: clients reserve numbers long before they use them."""
+    if inode >= catalog.next_inode:
+        return False
+    return has_changed(tables, inode) or is_named(AsOf(tables, catalog.newest), inode)
+
+
 def _has_name(row: bytes | None) -> bool:
     return row is not None and Inode.links_of(row) > 0
 
@@ -225,6 +235,7 @@ class Past:
         self._tables, self._catalog = tables, catalog
         self._holders: dict[int, int] = {}  # inode -> its holder
         self._contents_bytes = 0
+        self.dropped: list[int] = []  # inodes whose own row has lost a record
         self.references: dict[int, int] = defaultdict(int)
 
     def follow(self, changes: Changes) -> None:
@@ -289,9 +300,8 @@ class Past:
         self._tables.delete(SETTINGS, PAST + old.encode())
         self._tables.delete(SETTINGS, INDEX + key(holder) + old.encode())
         self._count(old.table, stored and value_of(stored), -1)
-        is_closed = old.table == INODES and self._tables.get(SETTINGS, CLOSINGS + old.row_key)
-        if is_closed and not values_of(self._tables, INODES, old.row_key):
-            self._tables.delete(SETTINGS, CLOSINGS + old.row_key)
+        if old.table == INODES:
+            self.dropped.append(key_number(old.row_key))
 
     def _count(self, table: str, value: bytes | None, change: int) -> None:
         if value and table == EXTENTS:

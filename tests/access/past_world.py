@@ -22,6 +22,7 @@ from dfs.namespace import acls, snapshot_inodes
 from dfs.namespace.acls import AclEntry
 from dfs.namespace.permissions import EXECUTE, READ
 from fuse.past import Past as MountedPast
+from tests.access import steps
 from tests.access.model import ANN
 from tests.access.past_model import OTHERS, Content, Node, Past
 from tests.access.rig import VERSIONED, Rig
@@ -67,6 +68,7 @@ class PastWorld:
         changes = [self._chmod, self._chmod, self._chgrp, self._chown, self._set_acl] * 2
         changes += [self._open]
         changes += [self._save, self._save, self._remove, self._purge, self._move, self._snapshot]
+        changes += [self._edit, self._rename, self._wander, self._wander, self._wander]
         if present := [one for one in self.model.documents if not one.is_removed]:
             await self.random.choice(changes)(self.random.choice(present))
             self.model.note()
@@ -123,6 +125,31 @@ class PastWorld:
         self._versions.append(f"{document.path}?versionId={answer.headers['x-amz-version-id']}")
         self._paths += [document.path] * (document.path not in self._paths)
 
+    async def _wander(self, document):
+        """Saves and moves in any order, and then perhaps a closing and the end of the trash."""
+        some = self.random.choices([self._edit, self._rename], k=3)
+        for step in (*some, *self.random.sample([self._chmod, self._empty_trash], k=2)):
+            await step(document)
+            self.model.note()
+
+    async def _edit(self, document):
+        """A save on a mount, which leaves no version in S3."""
+        document.content = f"content{next(self._numbers)}x"
+        self.model.contents[document.content] = Content(document)
+        save = self.random.choice(steps.SAVES)
+        await save(self.rig, document.path, document.content.encode())
+        await self._apply(document)
+
+    async def _rename(self, document):
+        old, document.name = document.path, f"name{next(self._numbers)}.md"
+        document.parent = self.random.choice(self.model.folders)
+        await self.random.choice(steps.MOVES)(self.rig, old, document.path)
+        self._paths.append(document.path)
+
+    async def _empty_trash(self, _document):
+        await TrashCan(self.client, ROOT).empty(None)
+        await self.rig.age()
+
     async def _remove(self, document):
         await self.rig.age()
         assert (await self.root.ask("DELETE", document.path)).status == 204
@@ -137,8 +164,7 @@ class PastWorld:
         for target in self._versions:
             if target.partition("?")[0].endswith(document.name):
                 await self.root.ask("DELETE", target)
-        await TrashCan(self.client, ROOT).empty(None)
-        await self.rig.age()
+        await self._empty_trash(document)
         for marker, one in self.model.contents.items():
             if marker != one.document.content or one.document.is_removed:
                 one.always.clear()  # S3 has moved it out of their reach
@@ -241,5 +267,7 @@ class PastWorld:
             yield (await self.devices[user].ask("GET", f"/dav/.snapshots/{name}{path}")).data
 
     async def _s3(self, user):
-        for target in self._versions:
+        """S3's old versions belong to their key, and do not follow a file that leaves it."""
+        names = tuple(one.name for one in self.model.documents)
+        for target in (one for one in self._versions if one.partition("?")[0].endswith(names)):
             yield (await self.keys[user].ask("GET", target)).body

@@ -19,7 +19,7 @@ from fuse.past import Past
 from master.history import _private, trash
 from master.history._private import Sight
 from master.history.snapshots import view
-from master.state.trash import closings, openings
+from master.state.trash import fates, heirs, openings
 from tests.access import routes
 from tests.access.past_world import PastWorld
 from tests.access.rig import Rig
@@ -104,10 +104,6 @@ async def as_then(_client, _caller, then):
     return then
 
 
-async def always(*_):
-    return True
-
-
 MUTANTS = {
     "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
     "s3-path": ("s3", Call, "_must_reach_bucket", nothing),
@@ -120,9 +116,10 @@ MUTANTS = {
     "snapshots": ("snapshots", view._Snapshot, "_is_private", lambda *_: False),
     "past-mount": ("past mount", Past, "must_permit", nothing),
     "past-library": ("past library", past, "as_now", as_then),
-    "past-commands": ("past commands", _private, "_successors", lambda *_: []),
-    "past-purged": ("past library", closings, "barriers", lambda *_: []),
-    "past-moved": ("past library", past, "_reaches", always),
+    "past-commands": ("past commands", _private.Line, "_steps_at", lambda *_: []),
+    "past-purged": ("past library", fates, "note_freed", lambda *_: None),
+    "past-moved": ("past library", _private.Line, "_reaches", lambda *_: True),
+    "past-heirs": ("past library", heirs, "_tie", lambda *_: False),
     "past-trash": ("past trash", trash, "has_been_closed", lambda *_: False),
     "past-rest": ("past rest", openings, "barriers", lambda *_: []),
     "past-s3": ("past s3", Call, "is_readable", lambda *_: True),

@@ -6,24 +6,12 @@ import pytest
 
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
-from dfs.client.tree import Tree
-from dfs.errors import Failure
-from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
-from master.state import past
+from master.state.trash import fates
 from master.tables import SETTINGS
 from tests.access.rig import simulated
+from tests.access.steps import reads
 from tests.gateway.web.site import ANN, BOB
-
-
-async def reads(rig, account, path):
-    try:
-        found = await Tree(rig.client, account.credentials).find(path.encode())
-        return bool(
-            await Files(rig.client.env, rig.client, account.credentials).read_all(found.inode)
-        )
-    except Failure:
-        return False
 
 
 @pytest.mark.parametrize("closed", ["nothing", "file", "successor", "folder", "new folder"])
@@ -50,4 +38,4 @@ async def test_a_purge_opens_nothing(rig, closed):
         await snapshots.remove(rig.client, one)
     await rig.age()
     tables = rig.site.scene.cluster.leading().tables
-    assert not any(tables.scan(SETTINGS, past.CLOSINGS, past.CLOSINGS + b"\xff"))
+    assert not any(tables.scan(SETTINGS, fates.FATES, fates.WAITING + b"\xff"))

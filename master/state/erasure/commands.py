@@ -59,7 +59,10 @@ class RemoveNames(Message, tag=1466):
 
 
 class DropTraces(Message, tag=1467):
-    """Drop records of the trash, ages of names and expiring notes, and the texts of refusals."""
+    """Drop records of the trash, ages of names and expiring notes, and the texts of refusals.
+
+    The names in `ages` also go from `master.state.trash.fates`.
+    """
 
     lost: tuple[bytes, ...] = ()
     ages: tuple[bytes, ...] = ()

@@ -21,6 +21,7 @@ from dfs.rpc.codec import decode, encode
 from master.state import effects, expiring_notes, name_ages, trash, volumes
 from master.state.erasure.commands import DropTraces, RemoveNames
 from master.state.transaction import Transaction
+from master.state.trash import fates
 from master.tables import ANSWERS
 
 ERASED_TEXT = "an operation of this session was refused"
@@ -66,6 +67,7 @@ def drop_traces(transaction: Transaction, command: DropTraces) -> Done:
         trash.forget(transaction, at)
     for at in command.ages:
         name_ages.drop(tables, at)
+        fates.forget_name(tables, at)
     for at in command.notes:
         expiring_notes.drop(tables, at)
     for at in command.answers:

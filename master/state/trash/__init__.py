@@ -9,7 +9,8 @@ nothing of it.
     versions   thins out the versions of a file, and moves them with it
     trees      which lost names make up a removed tree, and keeps them as long as its top
     openings   remembers who was kept out of a directory that has been opened
-    closings   remembers who was last kept out of a file that snapshots have
+    heirs      follows a file from its earlier inodes to the present one
+    fates      stores that, for as long as snapshots or the trash need it
     expiry     keeps inodes for their records, and purges records: in time, or early
     _read_only refuses changes of the files that only the trash has
 

@@ -18,7 +18,7 @@ from master.state.commands import EvictLost, ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
-from master.state.trash import openings, records, trees
+from master.state.trash import fates, openings, records, trees
 from master.state.trash.records import DAYS_MAX, KEEPS, LOOKS_AT, MANY, TREES_LEVEL, Lost, Note
 from master.tables import ORPHANS, SETTINGS, Tables
 
@@ -50,6 +50,7 @@ def _release(transaction: Transaction, at: bytes, lost: Lost) -> None:
     records.take_record(transaction, at)
     if not lost.note and not records.leads_to(transaction.tables, lost.inode):
         _hand_to_reaper(transaction, lost.inode)
+        fates.tidy(transaction.tables, lost.inode)
 
 
 def wake_kept(transaction: Transaction, command: WakeKept) -> Done:

@@ -51,7 +51,8 @@ from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
-from master.state.trash import closings, openings, records, trees, versions
+from master.state.trash import fates, heirs, openings, records, trees, versions
+from master.state.trash.fates import Left
 from master.state.trash.records import (
     DAY_NS,
     DAYS_MAX,
@@ -106,9 +107,6 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
         is_displaced = after is not None and identities.are_other_files(
             transaction.tables, changes, inode, decode_entry(after)[0]
         )
-        if transaction.level >= CLOSED_PAST:
-            is_replaced = after is not None and not is_displaced
-            closings.follow(transaction.tables, at, inode, is_replaced=is_replaced)
         _lose_name(
             transaction, at, inode, cookie, replaced=after is not None, is_final=is_displaced
         )
@@ -118,6 +116,11 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
     moves = [
         (at, inode, of_name(transaction.tables, key_number(at), at[8:])) for at, inode, _ in moved
     ]
+    if transaction.level >= CLOSED_PAST:
+        places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
+        for at, inode, earlier in moves:
+            if before := find_inode(transaction.tables, inode):
+                heirs.follow_move(transaction.tables, at, places[inode], before, earlier)
     for at, inode, earlier in moves:
         if changes[DENTRIES][at] is None:
             _note_move(transaction, at, inode, earlier)
@@ -157,7 +160,7 @@ def are_first_losses(
             if unlink.listed and find_inode(tables, unlink.parent) is None:
                 return False
         elif inode := find_inode(tables, decode_entry(entry)[0]):
-            if inode.number < least_inode:
+            if inode.number < least_inode or fates.find(tables, inode.number):
                 return False
             if has_identities and identities.version_of(tables, inode.number):
                 return False
@@ -167,6 +170,8 @@ def are_first_losses(
         for directory in directories:
             records.days_of(tables, directory)
             trees.removals(tables, directory)
+            if fates.has_vacancies(tables, directory):
+                return False
         for uid, load in product(sorted(users), trash_usage.Load):
             records.count(tables)
             trash_usage.share_of(tables, trash_usage.share_key(load, uid))
@@ -224,7 +229,7 @@ def _lose_name(
     inode, mtime_ns = Inode.decode(number, row), Inode.mtime_of(above)
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, cookie)
-    has_versions = bool(earlier)
+    has_versions, has_moved = bool(earlier), False
     if not replaced and transaction.level >= IDENTITY:
         may_have_moved = (
             has_versions
@@ -256,6 +261,10 @@ def _lose_name(
         least_ns=least_ns,
         is_final=is_final,
     )
+    if transaction.level >= CLOSED_PAST:
+        copy = copy_moves.copy_of(transaction, at, inode) if has_moved else None
+        loss = heirs.Loss(at, inode, _left(transaction, how, is_final=is_final), bool(lost), copy)
+        heirs.follow_loss(tables, loss, earlier)
     if lost is not None and has_versions:
         versions.thin_out(transaction, at)
     if lost is None or not has_trees:
@@ -264,6 +273,13 @@ def _lose_name(
         trees.put_removals(tables, number, own)
     began_ns = lost.lost_ns if own is None else own.began_ns
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
+
+
+def _left(transaction: Transaction, how: How, *, is_final: bool) -> Left:
+    """Return what `heirs.left_by` will say of a loss, if the trash records it."""
+    if is_final or (how == How.REMOVED and transaction.keep == Keep.ALONE):
+        return Left.DELETED
+    return Left.REMOVED if how == How.REMOVED else Left.REPLACED
 
 
 def _would_hide_records(transaction: Transaction, inode: int) -> bool:

@@ -99,7 +99,7 @@ def barrier(inode: Inode, until_ns: int) -> Barrier:
     return Barrier(until_ns, False, inode.uid, inode.gid, inode.mode & 0o777, inode.acl)
 
 
-def admits_all(inode: Inode) -> bool:
+def admits_all(inode: Inode | Barrier) -> bool:
     needed = _LISTED_BY_ALL if stat.S_ISDIR(inode.mode) else _READ_BY_ALL
     return not inode.acl and inode.mode & needed == needed
 

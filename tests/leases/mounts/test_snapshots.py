@@ -163,6 +163,35 @@ def test_closing_a_file_closes_its_past_on_other_mounts(sides: Sides, operator: 
     assert readable() == [True, False] * 2
 
 
+def test_saves_and_moves_do_not_keep_the_past_open(sides: Sides, operator: Operator) -> None:
+    closings = {
+        "a": "mv a a2; sed -i s/x/y/ a2; chmod 600 a2",
+        "b": "sed -i s/x/y/ b; mv b b2; chmod 600 b2",
+        "c": "sed -i s/x/y/ c; mv c priv/",
+        "e": "mv e pub/; sed -i s/x/y/ pub/e; chmod 700 pub",
+        "h": "ln h priv/h; rm h",
+        "d/f": "mv d d2; sed -i s/x/y/ d2/f; chmod 600 d2/f",
+    }
+    shared = {"s": "sed -i s/x/y/ s; ln s d2/s; rm s", "r": "sed -i s/x/y/ r; rm r"}
+
+    def run(script: str) -> None:
+        subprocess.run(["sh", "-ec", script], cwd=sides[0], check=True)
+
+    def readable() -> list[str]:
+        bob = {"user": 1002, "group": 1002, "extra_groups": [], "capture_output": True}
+        with in_directory(sides[1] / ".snapshots" / "one"):
+            done = {name: subprocess.run(["cat", name], check=False, **bob) for name in scripts}
+        assert all(one.stdout or b"Permission denied" in one.stderr for one in done.values())
+        return [name for name, one in done.items() if one.stdout]
+
+    scripts = closings | shared
+    run(f"mkdir -m 700 priv; mkdir d pub; for f in {' '.join(scripts)}; do echo x >$f; done")
+    operator.take("one")
+    assert readable() == list(scripts)
+    run("; ".join(scripts.values()))
+    assert readable() == list(shared)
+
+
 def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
     cluster: Local, sides: Sides, operator: Operator, tmp_path: Path
 ) -> None:

@@ -1,0 +1,229 @@
+"""Today's file decides about its past, whichever saves and moves have led to it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count, product
+
+import pytest
+
+from dfs.client import past, snapshots
+from dfs.client.trash import TrashCan
+from dfs.errors import Failure
+from dfs.messages.common import ROOT
+from dfs.messages.operations import RemoveDirectory
+from dfs.messages.trash import ListLost, ShowLost
+from dfs.namespace.records import key
+from master.leases.dry_run import Scratch
+from master.state.erasure.commands import DropTraces
+from master.state.erasure.present import drop_traces
+from master.state.transaction import Transaction
+from master.state.trash import fates, records
+from master.tables import SETTINGS
+from tests.access import steps
+from tests.access.rig import simulated
+from tests.gateway.web.site import ANN, BOB
+
+STEPS = "sed", "vim", "git", "rename", "move", "link", "rename_folder"
+ENDS = "nothing", "chmod", "hide", "hide_by_link", "close_folder"
+
+
+class Document:
+    """A file of Ann's in a tree of its own. It has a method for each of `STEPS` and `ENDS`."""
+
+    def __init__(self, rig, top):
+        self.rig, self.top, self._numbers = rig, top, count()
+        self.folder, self.name = f"{top}/d", "f"
+        self.first = self.path
+
+    @property
+    def path(self):
+        return f"{self.folder}/{self.name}"
+
+    async def begin(self):
+        for folder in (self.top, self.folder):
+            await self.rig.site.folder(ANN, folder)
+        await self.rig.site.put(ANN, self.path, b"secret")
+        self.inode = (await self.rig.find(self.path)).inode
+        return self
+
+    async def do(self, *names):
+        for name in names:
+            await getattr(self, name)()
+
+    async def _go(self, move, mode):
+        old, self.folder = self.path, f"{self.top}/d{next(self._numbers)}"
+        await self.rig.site.folder(ANN, self.folder, mode)
+        await move(self.rig, old, self.path)
+
+    async def nothing(self):
+        pass
+
+    async def sed(self):
+        await steps.like_sed(self.rig, self.path, b"later")
+
+    async def vim(self):
+        await steps.like_vim(self.rig, self.path, b"later")
+
+    async def git(self):
+        await steps.like_git(self.rig, self.path, b"later")
+
+    async def rename(self):
+        old, self.name = self.path, f"g{next(self._numbers)}"
+        await self.rig.move(old, self.path)
+
+    async def move(self):
+        await self._go(steps.by_rename, 0o755)
+
+    async def link(self):
+        await self._go(steps.by_link, 0o755)
+
+    async def rename_folder(self):
+        old, self.folder = self.folder, f"{self.top}/d{next(self._numbers)}"
+        await self.rig.move(old, self.folder)
+
+    async def chmod(self):
+        await self.rig.chmod(self.path, 0o600)
+
+    async def hide(self):
+        await self._go(steps.by_rename, 0o700)
+
+    async def hide_by_link(self):
+        await self._go(steps.by_link, 0o700)
+
+    async def close_folder(self):
+        await self.rig.chmod(self.folder, 0o700)
+
+    async def remove(self):
+        await steps.unlink(self.rig, self.path)
+
+    async def remove_folder(self):
+        top, name = await self.rig.find(self.top), self.folder.rpartition("/")[2]
+        await self.rig.client.perform(RemoveDirectory(top.inode, name.encode(), ROOT))
+
+    async def is_in_snapshot_for(self, account):
+        return await steps.reads(self.rig, account, f"/.snapshots/then{self.first}")
+
+    async def is_in_trash_for(self, account):
+        for at in records.records_of(tables_of(self.rig), self.inode, 16):
+            holder, name = int.from_bytes(at[:8]), at[8:-9]
+            with suppress(Failure):
+                await self.rig.client.cluster_call(ListLost(holder, account.credentials))
+                asked = ShowLost(holder, name, records.id_of(at), account.credentials)
+                await self.rig.client.cluster_call(asked)
+                return True
+        return False
+
+
+def tables_of(rig):
+    return rig.site.scene.cluster.leading().tables
+
+
+def rows_of_fates(rig):
+    return list(tables_of(rig).scan(SETTINGS, fates.FATES, fates.WAITING + b"\xff"))
+
+
+async def purge(rig):
+    await TrashCan(rig.client, ROOT).empty(None)
+    await rig.age()
+
+
+async def in_snapshot(rig, cases):
+    documents = {case: await Document(rig, f"/t{at}").begin() for at, case in enumerate(cases)}
+    await rig.age()
+    await snapshots.create(rig.client, b"then")
+    for case, document in documents.items():
+        await document.do(*case)
+    return documents
+
+
+async def misjudged(documents):
+    return [
+        case
+        for case, one in documents.items()
+        if await one.is_in_snapshot_for(BOB) != (case[-1] == "nothing")
+        or not await one.is_in_snapshot_for(ANN)
+    ]
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("length", [2, pytest.param(3, marks=pytest.mark.long)])
+@simulated
+async def test_the_present_file_decides_about_its_snapshots(rig, length, end):
+    documents = await in_snapshot(rig, [(*some, end) for some in product(STEPS, repeat=length)])
+    assert await misjudged(documents) == []
+    await purge(rig)
+    assert await misjudged(documents) == []
+    for one in documents.values():
+        await one.do("remove", "remove_folder")
+    await purge(rig)
+    assert await misjudged(documents) == []
+    for one in (await snapshots.listed(rig.client)).snapshots:
+        await snapshots.remove(rig.client, one)
+    await rig.age()
+    assert rows_of_fates(rig) == []
+
+
+@pytest.mark.parametrize("end", ["nothing", "chmod", "hide", "hide_by_link"])
+@simulated
+async def test_the_present_file_decides_about_its_versions(rig, end):
+    cases = product(("sed", "vim", "git", "link"), STEPS, ("nothing", "sed"), [end])
+    documents = {case: await Document(rig, f"/t{at}").begin() for at, case in enumerate(cases)}
+    await rig.age()
+    for case, one in documents.items():
+        await one.do(*case)
+    await rig.client.commit()
+    shown = [case for case, one in documents.items() if await one.is_in_trash_for(BOB)]
+    assert shown == (list(documents) if end == "nothing" else [])
+    assert all([await one.is_in_trash_for(ANN) for one in documents.values()])
+
+
+@simulated
+async def test_other_files_and_backups_close_nothing(rig):
+    cases = [("sed", "rename", "nothing"), ("nothing",), ("nothing", "nothing")]
+    documents = await in_snapshot(rig, cases)
+    renamed, backed_up, linked = documents.values()
+    await rig.site.put(ANN, renamed.first, b"another")
+    await rig.chmod(renamed.first, 0o600)
+    for one in (backed_up, linked):
+        await rig.site.folder(ANN, f"{one.top}/backup", 0o700)
+        await steps.link(rig, one.path, f"{one.top}/backup/f")
+    await steps.unlink(rig, f"{linked.top}/backup/f")
+    for one in (backed_up, linked):
+        await one.sed()
+    await purge(rig)
+    assert await misjudged(documents) == []
+
+
+@simulated
+async def test_a_line_does_not_grow_with_the_saves(rig):
+    [document] = (await in_snapshot(rig, [("vim", "rename") * 20])).values()
+    await purge(rig)
+    assert len(rows_of_fates(rig)) <= 3
+    await document.chmod()
+    assert not await document.is_in_snapshot_for(BOB)
+
+
+@simulated
+async def test_saving_and_removing_record_nothing(rig):
+    await in_snapshot(rig, [("sed", "sed"), ("git", "git"), ("sed", "remove")])
+    await rig.client.commit()
+    assert rows_of_fates(rig) == []
+
+
+@simulated
+async def test_a_name_that_is_erased_leaves_only_its_directory(rig):
+    [document] = (await in_snapshot(rig, [("move", "remove")])).values()
+    await rig.client.commit()
+    at = key((await rig.find(document.folder)).inode) + b"f"
+    scratch = Scratch(tables_of(rig))
+    assert [one.at for one in fates.find(scratch, document.inode).vacancies] == [at]
+    drop_traces(Transaction(scratch, 0), DropTraces(ages=(at,)))
+    assert [one.at for one in fates.find(scratch, document.inode).vacancies] == [at[:8]]
+    assert fates.waiting_at(scratch, fates.Vacancy(at, False)) == []
+
+
+@simulated
+async def test_a_client_follows_a_move_until_the_leader_can(rig, monkeypatch):
+    monkeypatch.setattr(past, "CLOSED_PAST", 1000)
+    assert await misjudged(await in_snapshot(rig, [("hide",), ("move", "nothing")])) == []
