@@ -267,7 +267,7 @@ class PastWorld:
             yield (await self.devices[user].ask("GET", f"/dav/.snapshots/{name}{path}")).data
 
     async def _s3(self, user):
-        """S3's old versions belong to their key, and do not follow a file that leaves it."""
+        """Those of a key whose file has left are for their owners alone: see `test_versions`."""
         names = tuple(one.name for one in self.model.documents)
         for target in (one for one in self._versions if one.partition("?")[0].endswith(names)):
             yield (await self.keys[user].ask("GET", target)).body

@@ -32,7 +32,8 @@ class Site:
 
     def client(self, user: str = "alice", gateway: int = 0, **options: Any) -> Client:
         """What a program has of Amazon's SDK; `user` "" is anybody."""
-        access_key, secret_key = self.keys.get(user, ("", ""))
+        # Without a key, the SDK would look for one at the machine's metadata address.
+        access_key, secret_key = self.keys[user] if user else ("unsigned", "unsigned")
         settings: dict[str, Any] = {"retries": {"max_attempts": 1}, **options}
         if not user:
             from botocore import UNSIGNED
@@ -41,8 +42,8 @@ class Site:
         return boto3.client(
             "s3",
             endpoint_url=self.endpoints[gateway],
-            aws_access_key_id=access_key or None,
-            aws_secret_access_key=secret_key or None,
+            aws_access_key_id=access_key,
+            aws_secret_access_key=secret_key,
             region_name="us-east-1",
             config=Config(**settings),
         )

@@ -233,3 +233,22 @@ def test_only_one_deletes_what_he_knows(
         412 if keeps_versions else 404
     )
     alice.delete_object(**about)
+
+
+@pytest.mark.mount
+def test_a_file_that_leaves_its_key_on_a_mount_closes_the_old_versions(
+    site: Site, alice: Client
+) -> None:
+    (directory := site.mount / "leaving").mkdir()
+    directory.chmod(0o755)
+    os.chown(directory, USERS["alice"], USERS["alice"])
+    site.dfs("s3", "bucket", "add", "/leaving", "--name", "leaving")
+    bob, old = site.client("bob"), {"Bucket": "leaving", "Key": "k"}
+    for status in "Enabled", "Suspended":
+        alice.put_bucket_versioning(Bucket="leaving", VersioningConfiguration={"Status": status})
+        made = alice.put_object(Bucket="leaving", Key="k", Body=status.encode())
+        old.setdefault("VersionId", made.get("VersionId"))
+    assert bob.get_object(**old)["Body"].read() == b"Enabled"
+    (directory / "k").rename(directory / "moved").chmod(0o600)
+    assert refused(bob.get_object, **old)[0] == 404
+    assert alice.get_object(**old)["Body"].read() == b"Enabled"

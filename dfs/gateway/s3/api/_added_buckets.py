@@ -32,6 +32,8 @@ async def versions_shown(call: Call, key: str) -> list[Version]:
     asked = ListLost(directory, call.identity.credentials, split(key)[0][-1])
     closed_ns = (await files.client.cluster_call(asked, LostNames)).closed_until_ns
     current = await call.parts.objects.find(files, call.bucket, key)
+    if current is None and not kept[0].is_marker:  # the file may be elsewhere now, and closed
+        return [one for one in kept if one.found.attributes.uid == call.identity.uid]
     # A version was lost when the next one was made. The time of a copy is that of its original.
     newer = [(current or kept[0].found).attributes, *(one.found.attributes for one in kept)]
     return [
