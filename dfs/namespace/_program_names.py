@@ -49,6 +49,7 @@ def _any_of(patterns: Iterable[bytes]) -> re.Pattern[bytes]:
 
 _ROLES = tuple((role, _any_of(form for own, form in _FORMS if own is role)) for role in Role)
 _DERIVED = _any_of(form for _, form in _FORMS if re.compile(form).groups)
+_SIX_MORE = re.compile(rb"\.\w{6}")
 
 
 def role_of(name: bytes) -> Role | None:
@@ -61,7 +62,7 @@ def role_of(name: bytes) -> Role | None:
 
 def role_beside(name: bytes, document: bytes) -> Role | None:
     """Like `role_of`. The names of rsync and Qt can be told only with the document's."""
-    is_derived = re.fullmatch(rb"\.?%b\.\w{6}" % re.escape(document), name)
+    is_derived = name[:-7] in (document, b"." + document) and _SIX_MORE.fullmatch(name[-7:])
     return Role.TEMPORARY if is_derived else role_of(name)
 
 
