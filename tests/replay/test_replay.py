@@ -12,7 +12,7 @@ def test_a_scene(name, tmp_path, expected_logs):
     SCENES[name](tmp_path)
 
 
-@pytest.mark.seeds(1, weight=30)
+@pytest.mark.seeds(1, 80283, weight=30)  # the second writes to an unlinked file without its row
 def test_every_answered_change_is_applied_once_or_saved_aside(seed, tmp_path, expected_logs):
     expected_logs("")
     reach = storm.run(seed, tmp_path)

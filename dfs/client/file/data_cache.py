@@ -43,6 +43,7 @@ class KnownFile:
         self._shared = shared
         self.inode = attributes.inode
         self.quota = attributes.quota  # against which the file counts, as far as is known
+        self.is_nameless = not attributes.nlink  # likewise
         self._invalidations = 0  # raised when data that was read may not be the file's any more
         self._clones = attributes.clones
         self.storage_class = attributes.storage_class
@@ -187,7 +188,7 @@ class KnownFile:
 
     def learn(self, row: Attributes) -> bool:
         """Take note of the inode's row; whether the data is still what was known here."""
-        self.quota = row.quota
+        self.quota, self.is_nameless = row.quota, not row.nlink
         if self._clones != row.clones:
             self._clones = row.clones
             self._locations.invalidate()  # the chunks are shared now

@@ -131,7 +131,10 @@ class ChangingFile(KnownFile):
         assert session.journal is not None
         write.after = session.commits.added
         row = self._shared.leases.held.record(self.inode)
-        session.journal.enter(write, row, self.history.version, self._origin)
+        version, is_nameless = self.history.version, self.is_nameless
+        if row is not None:
+            version, is_nameless = row.data_version, not row.nlink
+        session.journal.enter(write, version, self._origin, is_nameless=is_nameless)
         return write
 
     def _enter_queued(self, write: Write) -> None:

@@ -197,16 +197,14 @@ class Journal:
                     self._removed[inode] = None
 
     def enter(
-        self, write: Write, row: Inode | None, version: int | None, origin: Callable[[], Origin]
+        self, write: Write, version: int | None, origin: Callable[[], Origin], *, is_nameless: bool
     ) -> None:
-        """Keep a write. `row` and `version` are what is known of its file."""
+        """Keep a write. The other arguments say what is known of its file."""
         inode = write.inode
         if inode not in self._counts:
             self._counts[inode], self._origins[inode] = 0, origin()
-            if row is not None:
-                version = row.data_version
             self.versions.known.setdefault(inode, UNKNOWN_VERSION if version is None else version)
-            if row is not None and not row.nlink:
+            if is_nameless:
                 self._removed[inode] = None
         self._counts[inode] += 1
         self._writes[write] = self.entered
