@@ -116,7 +116,7 @@ class MemoryFile:
     def __init__(
         self, client: MemoryClient, state: State, attributes: Attributes, *, unchanged: bool
     ) -> None:
-        self.attributes = attributes
+        self.attributes, self.caller = attributes, state.writer
         self.unchanged = unchanged
         self._client = client
         self._state = state
