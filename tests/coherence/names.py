@@ -201,7 +201,9 @@ def _tend(names: Names, way: str, file: str) -> None:
     elif way == "remove":
         names.unlink(file)
     else:
-        names.rename(file, f"{file}-moved" if way == "move" else f"b/{names.label()}", file)
+        # A name of its own: if two mounts chose the same, the guarantees would allow ESTALE.
+        beginning = f"{file}-" if way == "move" else "b/"
+        names.rename(file, beginning + names.label(), file)
 
 
 def scans(me: Program, stage: Stage) -> None:
