@@ -265,10 +265,12 @@ class FileLocking:
 
     def _note_release(self, file: _File, kind: LockKind, owner: int, start: int, end: int) -> None:
         """The owner is about to give up these bytes, or to share them."""
-        own = (one for one in file.held if one.exclusive and (one.kind, one.owner) == (kind, owner))
-        if self.publish and any(one.start < end and start < one.end for one in own):
-            file.releases, file.released_at = file.releases + 1, self._leases.session.mark()
-            file.claim = file.claim or FileLocks(file.inode, file.kept, file.held)
+        for one in file.held if self.publish else ():
+            is_own = one.exclusive and one.owner == owner and one.kind == kind
+            if is_own and one.start < end and start < one.end:
+                file.releases, file.released_at = file.releases + 1, self._leases.session.mark()
+                file.claim = file.claim or FileLocks(file.inode, file.kept, file.held)
+                return
 
     async def _until_published(self, file: _File) -> None:
         """The file must not be kept, or releases might never end. It outlasts its caller."""

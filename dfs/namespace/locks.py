@@ -29,9 +29,10 @@ def exclude(one: Lock, other: Lock) -> bool:
 
 def first_conflict(wanted: Lock, held: Iterable[Lock]) -> Lock | None:
     """The first lock of another owner that excludes the wanted one. All are held by one client."""
-    return next(
-        (lock for lock in held if lock.owner != wanted.owner and exclude(lock, wanted)), None
-    )
+    for lock in held:
+        if lock.owner != wanted.owner and exclude(lock, wanted):
+            return lock
+    return None
 
 
 def with_lock(held: Locks, new: Lock) -> Locks:
@@ -52,18 +53,18 @@ def with_lock(held: Locks, new: Lock) -> Locks:
 
 def without(held: Locks, kind: LockKind, owner: int, start: int = 0, end: int = ENDLESS) -> Locks:
     """The locks after the owner has released these bytes."""
-    if not _touched(held, kind, owner, start, end):
-        return held
     left: list[Lock] = []
+    is_moved = False  # a lock begins later now, so its place in the order may change
     for lock in held:
-        if not _is_of(lock, kind, owner) or lock.end <= start or end <= lock.start:
+        if lock.end <= start or end <= lock.start or lock.owner != owner or lock.kind != kind:
             left.append(lock)
             continue
         if lock.start < start:
             left.append(replace(lock, end=start))
         if end < lock.end:
             left.append(replace(lock, start=end))
-    return _ordered(left)
+            is_moved = True
+    return _ordered(left) if is_moved else tuple(left)
 
 
 def _touched(held: Locks, kind: LockKind, owner: int, start: int, end: int) -> list[Lock]:
