@@ -297,8 +297,11 @@ class Files:
         await self.shared.until_recovered()
 
     async def commit_all(self) -> None:
-        """Like `commit_inodes`, for all changes so far. It leaves errors to the next sync."""
-        written = [inode for inode, file in self._files.items() if not file.is_clean]
+        """Like `commit_inodes`, for all changes so far. It leaves errors to the next sync.
+
+        A deferred size stays so: committing it would slow down the file's next fsync.
+        """
+        written = [inode for inode, file in self._files.items() if file.needs_flush]
         if written or self.shared.sessions.commits.uncommitted:
             self.send_inodes(written)
             await self.commit_inodes(written)

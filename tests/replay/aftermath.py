@@ -10,6 +10,8 @@ from dfs.client.replay.repetition import Repetition
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
+from dfs.namespace.records import Inode, key
+from dfs.namespace.tables import INODES
 from master.state import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
@@ -232,3 +234,25 @@ async def replays_exceed_a_quota_by_no_more_than_its_size(s):
         await mount.flush_all()
     placed, rescued = await rig.files_below(s.bob, s.top)
     assert [*placed.values(), *rescued.values()].count(LARGE) == 3
+
+
+@scene()
+async def an_unlock_leaves_a_size_deferred_and_others_get_it_from_a_silent_mount(s):
+    file, expected = await s.file(b"log", LARGE), LARGE
+    for number in range(4):
+        await file.append(line := b"line %d" % number)
+        await file.sync()
+        await s.ann.commit_all()
+        expected += line
+    row = s.cluster.leading().tables.get(INODES, key(file.inode))
+    assert Inode.size_of(row) < len(expected), "the size was committed"
+    await file.append(b"not synced")
+    await s.ann.commit_all()
+    await file.sync()
+    for line in b"one", b"two", b"three":
+        await file.append(line)
+        await file.sync()
+    await s.ann.commit_all()
+    async with s.away():
+        assert await rig.contents(s.bob, file.inode) == expected + b"not syncedonetwothree"
+    await s.expect({b"log": expected + b"not syncedonetwothree"})

@@ -131,6 +131,11 @@ class KnownFile:
         """Whether nothing is left to be written."""
         return self._writes.is_clean
 
+    @property
+    def needs_flush(self) -> bool:
+        """Whether others would miss a write if this client fell silent now."""
+        return not (self._writes.is_clean or self._writes.is_recoverable)
+
     async def _look(self) -> Attributes:
         """Return the inode's row as it is now. Invalidates data that other clients have changed."""
         leases = self._shared.leases

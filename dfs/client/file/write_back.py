@@ -121,6 +121,11 @@ class WriteBack:
         return self._deferred_size.is_noted
 
     @property
+    def is_recoverable(self) -> bool:
+        """Whether the masters would find all writes by a deferred size if this client died."""
+        return not self._dirty and self._deferred_size.may_send_end()
+
+    @property
     def end(self) -> int:
         """Where the writes end that are not part of the file yet; 0 for none."""
         return 0 if self.is_clean else self._end
