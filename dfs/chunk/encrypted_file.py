@@ -147,7 +147,7 @@ def _next_sector(offset: int) -> int:
 
 def _holes(sectors: memoryview) -> Iterator[int]:
     """Yield the offsets of the sectors of zeros. Their first words rule out nearly all others."""
-    if 0 in sectors.cast("Q")[:: SECTOR_BYTES // 8].tolist():
+    if bytes(8) in sectors.cast("Q")[:: SECTOR_BYTES // 8].tobytes():
         data = bytes(sectors)
         yield from (at for at in range(0, len(data), SECTOR_BYTES) if data.startswith(_HOLE, at))
 
@@ -165,7 +165,9 @@ def _transform(
         unit, within = divmod(offset + at, BLOCK_BYTES)
         part = slice(at, at + BLOCK_BYTES - within)
         context = begin(Cipher(aes, modes.XTS(unit.to_bytes(16, "little"))))
-        # The library can only begin at the start of a unit.
-        done = context.update(bytes(within) + source[part] if within else source[part])
-        target[part] = memoryview(done)[within:]
+        if within or source is target:  # the library can neither begin there nor work in place
+            done = context.update(bytes(within) + source[part] if within else source[part])
+            target[part] = memoryview(done)[within:]
+        else:
+            context.update_into(source[part], target[part])
         at = part.stop
