@@ -5,7 +5,9 @@ from __future__ import annotations
 from contextlib import AsyncExitStack, suppress
 
 import pytest
+import trio
 
+from dfs.client.replay.rescue import Rescue
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.namespace.records import Inode, key
@@ -13,9 +15,10 @@ from dfs.namespace.tables import INODES
 from fuse.resuming import takeover
 from fuse.resuming.journal import Journal, JournaledFile, segments
 from fuse.resuming.state import Facts
-from tests.replay.crowding import away_until_full
-from tests.replay.scenes import LARGE, Stage
+from tests.replay.crowding import away_until_full, returned
+from tests.replay.scenes import LARGE, Stage, append
 from tests.simulation.cluster import Knobs
+from tests.simulation.taps import Taps
 from tests.support import scenarios
 from tests.support.sim_packs import Packs, simulate
 
@@ -76,3 +79,46 @@ def test_writes_stay_on_the_disk_while_their_replay_waits_for_space(
             await s.expect({b"log": LARGE})
 
     scenarios.simulate(tmp_path, scenario, masters=1)
+
+
+@pytest.mark.parametrize("before_rescue", ["a wait for space", "a further outage"])
+def test_writes_stay_on_the_disk_until_they_are_saved_aside(tmp_path, expected_logs, before_rescue):
+    expected_logs("")
+    (directory := tmp_path / "journal").mkdir()
+    may_rescue = trio.Event()
+
+    async def held_up(original, *arguments):
+        await may_rescue.wait()
+        await original(*arguments)
+
+    async def scenario(cluster) -> None:
+        async with AsyncExitStack() as stack:
+            await (s := Stage(cluster, stack, {})).begin()
+            journal, recovery = Journal(s.ann, directory, Facts(directory)), s.ann.shared.recovery
+            file = JournaledFile(await s.file(b"file"), journal)
+            await file.write(0, LARGE)
+            if before_rescue == "a wait for space":
+                async with away_until_full(s):
+                    pass
+                await append(s.bob, file.inode, b"bob")
+                s.empty_disks()
+            else:
+                for data in (b"b", b"ob"):
+                    before = s.ann.session
+                    await s.until_ended()
+                    await append(s.bob, file.inode, data)
+                    await returned(s, before)
+            await recovery.until_applied()
+            with suppress(Failure):
+                await file.close()
+            await journal.settle_all()
+            assert list(segments(directory)) == [file.inode]
+            may_rescue.set()
+            await recovery.until_rescued()
+            await journal.settle_all()
+            assert not segments(directory)
+            await s.expect({b"file": b"bob"}, {b"file": LARGE})
+
+    with Taps() as taps:
+        taps.around(Rescue, "run", held_up)
+        scenarios.simulate(tmp_path, scenario, masters=1)

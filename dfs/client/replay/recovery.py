@@ -12,6 +12,7 @@ import errno
 import logging
 import math
 import stat
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -102,7 +103,7 @@ class Recovery:
         self.waiting: list[_Case] = []  # those that have postponed entries
         self._attempted = Broadcast()
         self._rescuing = Lock()
-        self._unsaved = 0  # entries that wait for their rescue
+        self._unsaved = Counter[int]()  # entries that wait for their rescue, by `_subject`
         self._knows_inodes = True  # as in the last recovery's `Circumstances`
         self._late: list[tuple[Write, Origin]] = []  # see `save_aside`
         self._folders: dict[int, str] = {}  # that rescues have made, and that still exist
@@ -159,13 +160,13 @@ class Recovery:
     def unsaved(self) -> int:
         """How many changes and writes wait for a replay or a rescue."""
         leftovers = self._case.leftovers[:1] if self._case else ()
-        count = self._unsaved + sum(len(case.postponed.entries) for case in self.waiting)
+        count = self._unsaved.total() + sum(len(case.postponed.entries) for case in self.waiting)
         return count + sum(len(one.changes) + len(one.writes) for one in leftovers)
 
     def holds(self, inode: int) -> bool:
         """Whether changes of the file wait for space, or for their rescue."""
         is_postponed = any(inode in case.postponed.inodes for case in self.waiting)
-        return is_postponed or (self._unsaved > 0 and inode in self._left_out)
+        return is_postponed or inode in self._unsaved
 
     async def until_rescued(self) -> None:
         await self.until_applied()
@@ -177,7 +178,7 @@ class Recovery:
         if not self._late:
             self._shared.nursery.start_soon(self._rescue_late)
         self._late.append((write, origin))
-        self._unsaved += 1
+        self._unsaved[write.inode] += 1
         self._report([Unapplied(write, CHANGED)])
 
     async def _rescue_late(self) -> None:
@@ -467,7 +468,7 @@ class Recovery:
                 origins[new] = origins[old]._replace(directory=numbers.get(directory, directory))
         case.circumstances.origins = origins
         self._unmade.add(one.entry for one in unapplied)
-        self._unsaved += len(unapplied)
+        self._unsaved.update(map(_subject, unapplied))
         self._shared.nursery.start_soon(self._rescue, unapplied, case.circumstances)
         return self._report(unapplied)
 
@@ -600,7 +601,7 @@ class Recovery:
                 circumstances = dataclasses.replace(circumstances, was_erased=True)
             rescue = Rescue(self.rescuer, self._host, circumstances, self.top)
             await rescue.run(unapplied)
-            self._unsaved -= len(unapplied)
+            self._unsaved -= Counter(map(_subject, unapplied))
             self._has_lost |= rescue.lost > 0
         text = "%s: %d changes could not be applied, first because %s; %d are lost; saved in: %s"
         where, reason = ", ".join(rescue.folders.values()) or "no folder", unapplied[0].reason
