@@ -262,7 +262,11 @@ class Backend(Protocol):
         ...
 
     async def commit_all(self) -> None:
-        """Return when all data so far is on its replicas, and all changes are committed."""
+        """Return when all data so far is on its replicas, and all changes are committed.
+
+        A size that fsync has deferred may stay so. Others still see it: this client commits it
+        when they ask for the file, and the leader recovers it if this client is silent.
+        """
         ...
 
     async def sync_all(self) -> None:
