@@ -5,8 +5,10 @@ from functools import partial
 
 import trio
 
+from dfs.client.file.modification import ChangingFile
 from dfs.client.masters.sessions import Sessions
 from dfs.client.replay.repetition import Repetition
+from dfs.client.rows.cache import HeldRows
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
@@ -256,3 +258,25 @@ async def an_unlock_leaves_a_size_deferred_and_others_get_it_from_a_silent_mount
     async with s.away():
         assert await rig.contents(s.bob, file.inode) == expected + b"not syncedonetwothree"
     await s.expect({b"log": expected + b"not syncedonetwothree"})
+
+
+@scene()
+async def a_file_without_a_name_takes_writes_when_its_row_is_not_cached(s):
+    file = await s.file(b"file", LARGE)
+    await s.ann.perform(ops.Unlink(s.top, b"file", ANN))
+    await s.file(b"owned")
+    enter = ChangingFile._enter
+
+    def enter_without_row(self, write):
+        with Taps() as inner:
+            inner.replace(HeldRows, "record", lambda *_: None)
+            return enter(self, write)
+
+    with Taps() as taps:
+        taps.replace(ChangingFile, "_enter", enter_without_row)
+        await file.write(0, b"new")
+    async with s.away():
+        pass
+    await file.append(b"more")
+    assert await rig.whole(file) == b"new" + LARGE[3:] + b"more"
+    await s.expect({b"owned": b""})
