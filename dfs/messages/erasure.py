@@ -1,7 +1,7 @@
 """Erasure, from level 12 on. Wire ids 1430 to 1459, 1560 and 1561.
 
-All requests need the cluster key. A request concerns one cluster. Reports of several can be merged:
-their counts add up, and a place has the highest of its states.
+All requests but `FindErased` need the cluster key. A request concerns one cluster. Reports of
+several can be merged: their counts add up, and a place has the highest of its states.
 """
 
 from __future__ import annotations

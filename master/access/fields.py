@@ -25,6 +25,7 @@ from dfs.messages._health import NAMED_MAX
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
+from dfs.messages.erasure import FOUND_MAX, FindErased
 from dfs.messages.mirror import PinVersion
 from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, TIME_MIN_NS
@@ -273,6 +274,7 @@ _classify(
     CreateSnapshot, token=NUMBER, name=NAME, rewinds_to=NUMBER | None, person=SMALL, session=NUMBER
 )
 _classify(ListSnapshots, before=NUMBER)
+_classify(FindErased, inodes=_many(NUMBER, FOUND_MAX))  # an erased inode is in no volume
 _classify(
     trash.ListLost,
     "evicted moved with_attributes",

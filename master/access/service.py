@@ -23,6 +23,7 @@ from dfs.messages import _rewind, locks, metadata, remains, trash
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential
+from dfs.messages.erasure import FindErased
 from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.rows import Changing, GetRows, ReturnLeases, Rows
 from dfs.messages.sizes import AnnounceSize, SizeTaken
@@ -110,6 +111,7 @@ class VolumeAccess:
             locks.ChangeLocks: self._holdings.change_locks,
             **dict.fromkeys((locks.InheritLocks, remains.Inherit), self._holdings.inherit_locks),
             remains.DropRemains: _pass_on,
+            FindErased: _pass_on,  # it repeats the caller's numbers, of files that are gone
             **dict.fromkeys(
                 (trash.ListLost, trash.ListEmptied, trash.ShowLost, trash.JudgePast),
                 self._history.look,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack, suppress
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -14,7 +15,8 @@ from dfs.namespace.records import Inode, key
 from dfs.namespace.tables import INODES
 from fuse.resuming import takeover
 from fuse.resuming.journal import Journal, JournaledFile, segments
-from fuse.resuming.state import Facts
+from fuse.resuming.state import Facts, Wanted
+from tests.erasure.rig import Site
 from tests.replay.crowding import away_until_full, returned
 from tests.replay.scenes import LARGE, Stage, append
 from tests.simulation.cluster import Knobs
@@ -122,3 +124,24 @@ def test_writes_stay_on_the_disk_until_they_are_saved_aside(tmp_path, expected_l
     with Taps() as taps:
         taps.around(Rescue, "run", held_up)
         scenarios.simulate(tmp_path, scenario, masters=1)
+
+
+def test_the_next_process_saves_no_writes_of_an_erased_file(tmp_path, expected_logs, monkeypatch):
+    expected_logs("")
+    (directory := tmp_path / "journal").mkdir()
+
+    async def scenario(cluster) -> None:
+        async with AsyncExitStack() as stack:
+            await (s := Stage(cluster, stack, {})).begin()
+            monkeypatch.setattr(Wanted, "read", lambda _: SimpleNamespace(inode=s.top))
+            facts = Facts(directory)
+            file = JournaledFile(await s.file(b"secret"), Journal(s.ann, directory, facts))
+            await file.append(b"to be forgotten")
+            await s.until_ended()
+            await Site(cluster, s.bob).begin(b"/top/secret", now=False)
+            await s.clock.sleep(5.0)
+            assert await takeover.replay(s.bob, directory, facts) == {file.inode}
+            await s.expect({})
+            s.world.heal(reset=True)
+
+    scenarios.simulate(tmp_path, scenario, masters=1)

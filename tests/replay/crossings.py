@@ -51,6 +51,19 @@ async def nothing_comes_back_that_was_erased_meanwhile(s):
 
 
 @scene()
+async def under_a_credential_only_what_was_erased_is_not_saved_aside(s):
+    await with_credential(s)
+    removed, secret = await s.file(b"removed"), await s.file(b"secret")
+    await removed.append(b"ann")
+    await secret.append(b"to be forgotten")
+    async with s.away():
+        await s.bob.perform(ops.Unlink(s.top, b"removed", ROOT))
+        await Site(s.cluster, s.bob).begin(b"/volume/secret", now=False)
+        await s.clock.sleep(5.0)
+    assert "secret" not in await s.expect({}, {b"removed": b"ann"})
+
+
+@scene()
 async def a_revoked_credential_changes_nothing_and_keeps_nobody_waiting(s):
     await with_credential(s)
     file = await s.file(b"file", b"old ")

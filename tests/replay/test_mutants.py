@@ -6,11 +6,12 @@ import pytest
 
 from dfs.client.chunks import writer
 from dfs.client.file.credit import WriteCredit
+from dfs.client.file.modification import ChangingFile
 from dfs.client.file.space import FileSpace
 from dfs.client.file.write_back import WriteBack
 from dfs.client.masters import sessions
 from dfs.client.masters.leader import _PatientBackoff
-from dfs.client.replay import repetition
+from dfs.client.replay import repetition, rescue
 from dfs.client.replay.journal import Journal, Leftover
 from dfs.client.replay.postponed import Postponed
 from dfs.client.replay.recovery import Recovery
@@ -114,6 +115,13 @@ replace(
     [Journal],
     "__init__",
     lambda self, _, *rest, init=Journal.__init__: init(self, 1 << 60, *rest),
+)
+edit(
+    "J6 only a cached row says that a file is nameless",
+    "a_file_without_a_name_takes_writes_when_its_row_is_not_cached",
+    ChangingFile._enter,
+    "self.history.version, self.is_nameless",
+    "self.history.version, False",
 )
 edit(
     "J7 the recovery of a deferred size counts as a change",
@@ -233,6 +241,13 @@ edit(
     Recovery._rescue,
     "await rescue.run(unapplied)",
     "pass",
+)
+replace(
+    "J14 the leader is not asked about erasures",
+    "under_a_credential_only_what_was_erased_is_not_saved_aside",
+    [rescue],
+    "ERASED_INODES",
+    1000,
 )
 replace(
     "J15 the credit has no end",

@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import batched
 
 import trio
 
@@ -41,7 +40,6 @@ from dfs.client.replay.unmade_names import UnmadeNames
 from dfs.errors import FREEING_S, SAVED_ASIDE, Code, Failure, ignoring
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Done
-from dfs.messages.erasure import FOUND_MAX, Erased, FindErased
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
@@ -49,7 +47,7 @@ from dfs.rpc.calls import copy_of
 from dfs.rpc.codec import decode
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import ERASED_INODES, REMAINS
+from dfs.upgrade.levels import REMAINS
 
 log = logging.getLogger(__name__)
 
@@ -597,8 +595,6 @@ class Recovery:
     async def _rescue(self, unapplied: list[Unapplied], circumstances: Circumstances) -> None:
         shared = self._shared
         async with self._rescuing:
-            if circumstances.knows_inodes and await self._is_any_erased(unapplied):
-                circumstances = dataclasses.replace(circumstances, was_erased=True)
             rescue = Rescue(self.rescuer, self._host, circumstances, self.top)
             await rescue.run(unapplied)
             self._unsaved -= Counter(map(_subject, unapplied))
@@ -609,15 +605,6 @@ class Recovery:
         for inode, path in rescue.folders.items():
             self._folders[inode] = path
             shared.nursery.start_soon(self._watch, inode)
-
-    async def _is_any_erased(self, unapplied: list[Unapplied]) -> bool:
-        """Heartbeats show an erasure only from its cleaning on. A credential may not ask."""
-        if self._client.rights is None and self._shared.sessions.level >= ERASED_INODES:
-            with ignoring(*Code):
-                for some in batched(_inodes_of(unapplied), FOUND_MAX, strict=False):
-                    if (await self._client.cluster_call(FindErased(some), Erased)).inodes:
-                        return True
-        return False
 
     async def _watch(self, folder: int) -> None:
         """`dfs status` names a rescue folder until it is removed."""

@@ -33,10 +33,12 @@ from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.erasure import Erased, FindErased
 from dfs.messages.metadata import Answer
 from dfs.messages.rows import Wanted
 from dfs.namespace import permissions, queries
 from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.upgrade.levels import ERASED_INODES
 
 log = logging.getLogger(__name__)
 
@@ -87,6 +89,7 @@ class Rescue:
         # Where the names are that programs have made.
         self._places: dict[tuple[int, bytes], tuple[int, bytes]] = {}
         self._file: OpenFile | None = None
+        self._was_erased = known.was_erased
         self.lost = 0  # entries that could not be saved
 
     @property
@@ -118,7 +121,7 @@ class Rescue:
             await self._client.env.clock.sleep(SPACE_AGAIN_S)
 
     async def _save(self, entry: Entry, reason: str) -> None:
-        if self._known.was_erased and await self._is_gone(entry):
+        if await self._may_be_erased(entry):
             self.lost += 1
             log.warning("%s: a change is dropped, since its file may have been erased", self._host)
         elif isinstance(entry, Write):
@@ -126,12 +129,24 @@ class Rescue:
         else:
             await self._change(entry, reason)
 
-    async def _is_gone(self, entry: Entry) -> bool:
+    async def _may_be_erased(self, entry: Entry) -> bool:
+        """After one erased inode all count that are gone: the masters never had those below it."""
         about = [entry.inode] if isinstance(entry, Write) else ops.named(entry.numbered.operation)
-        for inode in about:
-            row = None if inode in self._copies else await self._attributes(inode)
-            if inode not in self._copies and not (row and row.nlink):
-                return True
+        for inode in about if self._was_erased or self._known.knows_inodes else ():
+            if inode not in self._copies and not (
+                (row := await self._attributes(inode)) and row.nlink
+            ):
+                self._was_erased = self._was_erased or await self._is_erased(inode)
+                if self._was_erased:
+                    return True
+        return False
+
+    async def _is_erased(self, inode: int) -> bool:
+        """Heartbeats show an erasure only from its cleaning on, so the leader is asked."""
+        client = self._client.known_client(inode)
+        if client.level >= ERASED_INODES:
+            with ignoring(*Code):
+                return bool((await client.cluster_call(FindErased((inode,)), Erased)).inodes)
         return False
 
     async def _attributes(self, inode: int) -> Attributes | None:
