@@ -1,5 +1,6 @@
 """Real mounts that are paused, or that fill their cluster."""
 
+import errno
 import fcntl
 import mmap
 import os
@@ -161,10 +162,19 @@ def small_disks(cluster):
         subprocess.run(
             ["mount", "-t", "tmpfs", "-o", "size=88m,mode=700", "tmpfs", disk], check=True
         )
-    yield
+    yield disks
     cluster("down", "--force")
     for disk in disks:
         subprocess.run(["umount", disk], check=True)
+
+
+def storing_commands(source, place):
+    return (
+        ["cp", source, place],
+        ["mv", source, place],
+        ["sh", "-c", 'tar -cC "$0" "$1" | tar -xC "$2"', source.parent, source.name, place],
+        [sys.executable, "-S", "-c", WRITE, source, place / source.name],
+    )
 
 
 def store_until_refused(local, place, dice):
@@ -173,14 +183,7 @@ def store_until_refused(local, place, dice):
     for number in range(1000):
         data, name = dice.randbytes(dice.choice((20_000, 300_000, 3_000_000))), f"file-{number}"
         (source := local / name).write_bytes(data)
-        command = dice.choice(
-            (
-                ["cp", source, place],
-                ["mv", source, place],
-                ["sh", "-c", 'tar -cC "$0" "$1" | tar -xC "$2"', local, name, place],
-                [sys.executable, "-S", "-c", WRITE, source, place / name],
-            )
-        )
+        command = dice.choice(storing_commands(source, place))
         began = time.monotonic()
         done = subprocess.run(command, capture_output=True, text=True)
         source.unlink(missing_ok=True)
@@ -226,3 +229,92 @@ def test_a_program_that_succeeds_on_a_filling_cluster_leaves_a_whole_file(
             assert sum(files) > 5
             for place in places:
                 shutil.rmtree(place)
+
+
+def resize(disks, size):
+    for disk in disks:
+        subprocess.run(["mount", "-o", f"remount,size={size}", disk], check=True)
+
+
+def leave_unsynced(local, place):
+    """Return the contents of the files that programs have closed. One has replaced `saved`."""
+    stored = {}
+    for number in range(5):
+        data, name = os.urandom(700_000), f"file-{number}"
+        (local / name).write_bytes(data)
+        subprocess.run(storing_commands(local / name, place)[number % 4], check=True)
+        stored[name] = data
+    (place / "file-4").rename(place / "saved")
+    stored["saved"] = stored.pop("file-4")
+    return stored
+
+
+def fill_during_a_pause(pid, disks, there):
+    with paused(pid):
+        resize(disks, "88m")
+        os.listdir(there)  # this ends the paused mount's session
+        command = ["dd", "if=/dev/urandom", f"of={there}/filler", "bs=100k", "oflag=sync"]
+        done = subprocess.run([*command, "count=1000"], capture_output=True, text=True)
+        assert "No space left" in done.stderr
+
+
+def waiting_for_space(place, stored):
+    """Return the names of the files that cannot be opened yet. The others have to be whole."""
+    waiting = []
+    for name, data in stored.items():
+        try:
+            is_whole = (place / name).read_bytes() == data
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            waiting.append(name)
+        else:
+            assert is_whole, name
+    return waiting
+
+
+def folder_of_two_mounts(cluster, disks):
+    resize(disks, "16g")  # or mounts get no credit, and store each write at once
+    here, there = (place / "folder" for place in mounted(cluster, 2))
+    here.mkdir()
+    return here, there
+
+
+@pytest.mark.long(covered_by="test_replay.py")
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting small file systems needs root")
+@pytest.mark.parametrize("remover", ["the paused mount", "the other mount"])
+def test_a_replay_on_a_full_cluster_waits_for_space(cluster, small_disks, tmp_path, remover):
+    cluster.ok("up", "--masters", 1)
+    with (cluster.root / "client.toml").open("a") as config:
+        config.write("\n[limits]\ngather_s = 8.0\nwrite_behind_s = 30.0\n")
+    here, there = folder_of_two_mounts(cluster, small_disks)
+    pid = first_mount(cluster)
+    (here / "saved").write_bytes(b"old")
+    stored = leave_unsynced(tmp_path, here)
+    fill_during_a_pause(pid, small_disks, there)
+    assert "saved" in waiting_for_space(here, stored)
+    assert (there / "saved").read_bytes() == b"old"
+    (here / "file-0").unlink()
+    del stored["file-0"]
+    ((here if remover == "the paused mount" else there) / "filler").unlink()
+    until(lambda: not waiting_for_space(here, stored))
+    assert not waiting_for_space(there, stored)
+    assert sorted(os.listdir(there)) == sorted(stored)
+    assert not list(there.parent.rglob("dfs-unsaved-*"))
+
+
+@pytest.mark.long(covered_by="test_replay.py")
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting small file systems needs root")
+def test_programs_that_run_into_a_pause_and_a_full_cluster_leave_whole_files(
+    cluster, small_disks, tmp_path
+):
+    here, there = folder_of_two_mounts(cluster, small_disks)
+    pid = first_mount(cluster)
+    with ThreadPoolExecutor(1) as pool:
+        job = pool.submit(store_until_refused, tmp_path, here, random.Random(1))
+        until(lambda: len(os.listdir(here)) > 5)
+        fill_during_a_pause(pid, small_disks, there)
+        stored, _ = job.result()
+    (here / "filler").unlink()
+    until(lambda: not waiting_for_space(here, stored))
+    assert not waiting_for_space(there, stored)
