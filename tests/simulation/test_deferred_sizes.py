@@ -11,7 +11,7 @@ from chunkserver.disk.replica import Replica
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.cluster import Settled
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Unlink
+from dfs.messages.operations import Create, Unlink
 from master.leases import size_recovery
 from master.leases.size_recovery import SizeRecovery
 from master.state import deferred_sizes
@@ -224,3 +224,30 @@ def test_a_size_is_recovered_from_a_newer_version_than_the_dump_has(
             await log.check(heir)
 
     simulate(tmp_path, scenario, masters=1, knobs=Knobs(rest_after_s=3.0))
+
+
+@pytest.mark.parametrize("syncs", [2, 3, 6])
+def test_a_removed_journal_leaves_no_task_behind(tmp_path: Path, syncs: int) -> None:
+    """SQLite makes, syncs and removes a journal for each transaction."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("writer", sync=False) as client:
+
+            async def tasks_after(transactions: int) -> list[str]:
+                for _ in range(transactions):
+                    file = await client.create_file(
+                        Create(client.root_inode, b"j", 0o600, True, ROOT)
+                    )
+                    for _ in range(syncs):
+                        await file.append(bytes(FIRST), ROOT)
+                        await file.sync()
+                    await file.close()
+                    await client.perform(Unlink(client.root_inode, b"j", ROOT))
+                await cluster.world.clock.sleep(30)
+                tasks = (task.name for task in client.shared.nursery.child_tasks)
+                return sorted(name for name in tasks if name.startswith("dfs.client."))
+
+            await cluster.until_registered(client, 3)
+            assert await tasks_after(1) == await tasks_after(5)
+
+    simulate(tmp_path, scenario)

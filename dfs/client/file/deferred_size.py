@@ -37,6 +37,8 @@ from dfs.client.file.data_versions import History
 from dfs.client.masters.session import ClientSession
 from dfs.client.shared import Shared
 from dfs.layout import CHUNK_BYTES
+from dfs.messages.common import ROOT
+from dfs.messages.operations import CommitWrite
 from dfs.upgrade import levels
 
 LEVEL = levels.HISTORY  # from here on all servers know deferred sizes
@@ -90,6 +92,19 @@ class DeferredSize:
         self._session = self._shared.sessions.current
         self._note, self._mark = self._history.version or 0, self._session.commits.added
         self._chunk, self._end = max(0, end_bytes - 1) // CHUNK_BYTES, end_bytes
+
+    def void(self, *, is_closed: bool) -> CommitWrite | None:
+        """Return the commit that voids an unused note, if there is one and the file's row is known.
+
+        A closed file forgets the note in any case: it may be removed, and never have a row again.
+        """
+        row = self._shared.leases.attributes(self._inode)
+        if not self.is_noted or (row is None and not is_closed):
+            return None
+        self.committing(has_all=True)
+        if row is None:
+            return None
+        return CommitWrite(self._inode, 0, ROOT, mtime_ns=row.mtime_ns, written_ns=row.ctime_ns)
 
     @property
     def is_noted(self) -> bool:

@@ -754,12 +754,7 @@ class WriteBack:
     async def _void_note(self) -> None:
         """Void the note of a deferred size that was never used."""
         async with self.committing:
-            row = self._shared.leases.attributes(self.inode)
-            if self._deferred_size.is_noted and self.is_clean and row is not None:
-                self._deferred_size.committing(has_all=True)
-                nothing = CommitWrite(
-                    self.inode, 0, ROOT, mtime_ns=row.mtime_ns, written_ns=row.ctime_ns
-                )
+            if self.is_clean and (nothing := self._deferred_size.void(is_closed=self._is_left)):
                 with suppress(Failure):  # the masters will ask the chunk in vain
                     await self.make_part(nothing)
 
