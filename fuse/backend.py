@@ -192,8 +192,9 @@ class Backend(Protocol):
         """The result of `attributes` if it is known without waiting, else None."""
         ...
 
-    def known_class(self, directory: int, name: bytes) -> int | None:
-        """The storage class of what has the name; 0 if nothing has; None if that is not known."""
+    def is_plain(self, directory: int, name: bytes) -> bool:
+        """Whether the name is known to be free, or to be the only name of an inode that has no
+        storage class, flags or extended attributes."""
         ...
 
     def known_xattr(self, inode: int, name: bytes) -> bytes | None:

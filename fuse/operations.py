@@ -73,6 +73,7 @@ from fuse.calls import (
     pid_of_caller,
     times_are_now,
 )
+from fuse.changes import Changes
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
 from fuse.errors import handler, must_fit, raise_stale, refusal
@@ -146,6 +147,7 @@ class Operations(pyfuse3.Operations):
         self._own_keys = OwnKeys(backend)
         self._s3 = S3Rules(backend, root, for_backups=True), S3Rules(backend, root)  # by uid != 0
         self._name_races = NameRaces(backend, kernel_cache)
+        self._changes = Changes(backend, self._s3, self._own_keys, self._name_races, self._perform)
         self._past = Past(cast("Client", backend))  # no other backend has snapshots
         self._next_directory = 1
         self._sync_all = sync_all or backend.sync_all
@@ -284,10 +286,8 @@ class Operations(pyfuse3.Operations):
         read_only.check_inode(parent_inode)
         self._removals.removing(ctx.pid)
         await self._files.note_locked_at(self._backend, parent_inode, name)
-        await self._own_keys.vacating((parent_inode, name))
         caller = await callers.displacer_of(ctx, self._backend, (parent_inode, name))
-        with self._name_races.removing(ctx.pid, (parent_inode, name)):
-            await self._perform(Unlink(parent_inode, name, caller), ctx)
+        await self._changes.unlink(Unlink(parent_inode, name, caller), ctx)
 
     @handler
     @killable
@@ -299,7 +299,8 @@ class Operations(pyfuse3.Operations):
         inode = known or (await self._backend.lookup(parent_inode, name)).inode
         self._removals.removing(ctx.pid)
         began_ns, caller = self._removals.began_ns(ctx.pid, inode), callers.caller_of(ctx)
-        await self._perform(RemoveDirectory(parent_inode, name, caller, began_ns=began_ns), ctx)
+        removal = RemoveDirectory(parent_inode, name, caller, began_ns=began_ns)
+        await self._changes.perform(removal, ctx)
         self._removals.removed(ctx.pid, inode)
         self._kernel_cache.generations.removed(inode)
 
@@ -328,9 +329,7 @@ class Operations(pyfuse3.Operations):
         if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):
                 replaced = await self._backend.lookup(parent_inode_new, name_new)
-        with self._name_races.removing(ctx.pid, new):
-            async with self._own_keys.renaming(operation, ctx.pid):
-                await self._perform(operation, ctx)
+        await self._changes.rename(operation, ctx)
         if replaced is not None and stat.S_ISDIR(replaced.mode):
             self._kernel_cache.generations.removed(replaced.inode)
         self._kernel_cache.renamed(old, new)
@@ -673,7 +672,6 @@ class Operations(pyfuse3.Operations):
 
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
-        await self._s3[ctx.uid != 0].check(operation)
         try:
             return await self._backend.perform(operation)
         except Failure as failure:
@@ -687,7 +685,8 @@ class Operations(pyfuse3.Operations):
         operation: MakeNode | MakeDirectory | MakeSymlink | MakeLink,
         ctx: Ctx,
     ) -> pyfuse3.EntryAttributes:
-        made = await self._s3[ctx.uid != 0].marked(operation, await self._perform(operation, ctx))
+        made = await self._changes.perform(operation, ctx)
+        made = await self._s3[ctx.uid != 0].marked(operation, made)
         assert isinstance(made, Attributes), made
         self._kernel_cache.restarts.note_done(ctx.pid)
         if isinstance(operation, MakeDirectory):
@@ -702,7 +701,7 @@ class Operations(pyfuse3.Operations):
         if operation.name == CAPABILITY:
             self._xattrs.invalidate_capability(operation.inode)
         try:
-            await self._perform(operation, ctx)
+            await self._changes.perform(operation, ctx)
         except Failure as failure:
             raise_stale(failure)
         finally:

@@ -59,9 +59,14 @@ class OwnKeys:
         # The originals of directories, by pid and copy.
         self._originals = LruCache[tuple[int, int], int](most_entries=NOTES_MAX)
 
+    @property
+    def has_vacated(self) -> bool:
+        """Whether any name may hand its key to its next file."""
+        return not self._vacated.is_empty
+
     async def vacating(self, name: Name) -> None:
         """The name is about to lose its file."""
-        if self._backend.known_class(*name) == 0:
+        if self._backend.is_plain(*name):
             return
         found = await found_at(self._backend, *name)
         if found and stat.S_ISREG(found.mode) and (own := await self._own_key(name, found)):
@@ -80,7 +85,7 @@ class OwnKeys:
             await self._prepare(target, source, rename.caller)
         if rename.flags != RenameFlags.NOREPLACE:
             await self.vacating(target)
-        if not self._vacated.is_empty:
+        if self.has_vacated:
             await self._prepare(source, target, rename.caller)
 
     def _after_rename(self, rename: Rename, pid: int, error: BaseException | None) -> None:

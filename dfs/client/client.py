@@ -243,10 +243,10 @@ class Client(Files):
         """The inode's row, without what was written here and is not committed."""
         return self.shared.leases.attributes(inode)
 
-    def known_class(self, directory: int, name: bytes) -> int | None:
-        """The storage class of the inode that the name leads to; 0 if there is none."""
+    def is_plain(self, directory: int, name: bytes) -> bool:
+        """See `HeldRows.is_plain`."""
         leases = self.shared.leases
-        return leases.held.class_at(directory, name) if leases.valid() else None
+        return leases.valid() and leases.held.is_plain(directory, name)
 
     def is_unchanged(self, row: Attributes) -> bool:
         """Whether the inode is still as `known_row` has answered."""

@@ -47,23 +47,33 @@ def _any_of(patterns: Iterable[bytes]) -> re.Pattern[bytes]:
     return re.compile(b"|".join(patterns), re.DOTALL)
 
 
-_ROLES = tuple((role, _any_of(form for own, form in _FORMS if own is role)) for role in Role)
+_ROLES = {role: _any_of(form for own, form in _FORMS if own is role) for role in Role}
+_TEMPORARY = _ROLES[Role.TEMPORARY]
 _DERIVED = _any_of(form for _, form in _FORMS if re.compile(form).groups)
 _SIX_MORE = re.compile(rb"\.\w{6}")
 
 
 def role_of(name: bytes) -> Role | None:
     """Return None for an ordinary name."""
-    for role, pattern in _ROLES:
+    for role, pattern in _ROLES.items():
         if pattern.fullmatch(name):
             return role
     return None
 
 
+def is_temporary(name: bytes) -> bool:
+    """Whether the role is `TEMPORARY`. The masters ask at each rename, and this is faster."""
+    return _TEMPORARY.fullmatch(name) is not None
+
+
+def is_derived(name: bytes, document: bytes) -> bool:
+    """Whether it is a temporary name of rsync or Qt, which can be told only with the document's."""
+    return name[:-7] in (document, b"." + document) and bool(_SIX_MORE.fullmatch(name[-7:]))
+
+
 def role_beside(name: bytes, document: bytes) -> Role | None:
-    """Like `role_of`. The names of rsync and Qt can be told only with the document's."""
-    is_derived = name[:-7] in (document, b"." + document) and _SIX_MORE.fullmatch(name[-7:])
-    return Role.TEMPORARY if is_derived else role_of(name)
+    """Like `role_of`, with the names that are derived from the document's."""
+    return Role.TEMPORARY if is_derived(name, document) else role_of(name)
 
 
 def document_of(name: bytes) -> bytes:

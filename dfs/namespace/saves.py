@@ -11,20 +11,16 @@ from __future__ import annotations
 
 from posixpath import splitext
 
-from dfs.namespace._program_names import Role, role_beside, role_of
+from dfs.namespace._program_names import is_derived
+from dfs.namespace._program_names import is_temporary as is_temporary
 
 GAP_NS = 60 * 10**9  # the longest pause between two steps of a save
 NEW_NS = 3600 * 10**9  # a large file is created when its upload begins
 
 
-def is_temporary(name: bytes) -> bool:
-    """Whether programs give such a name to a temporary file or a backup."""
-    return role_of(name) is Role.TEMPORARY
-
-
 def is_temporary_for(name: bytes, document: bytes) -> bool:
     """Like `is_temporary`. It also accepts the names that rsync and Qt derive from a document's."""
-    return role_beside(name, document) is Role.TEMPORARY
+    return is_derived(name, document) or is_temporary(name)
 
 
 def may_be_backup(name: bytes, document: bytes) -> bool:

@@ -12,9 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 import trio
+from msgspec import Struct
 
 from dfs.messages.common import Attributes
 from dfs.runtime import Clock
@@ -56,7 +57,7 @@ class LowerSize:
     users: tuple[int, ...]
 
 
-class Rights(NamedTuple):
+class Rights(Struct, frozen=True, gc=False):
     """What the kernel's permission checks use, apart from ACLs."""
 
     mode: int

@@ -252,8 +252,8 @@ class MemoryClient:
     def known_attributes(self, inode: int) -> Attributes | None:
         return None
 
-    def known_class(self, directory: int, name: bytes) -> int | None:
-        return None
+    def is_plain(self, directory: int, name: bytes) -> bool:
+        return False
 
     def known_xattr(self, inode: int, name: bytes) -> bytes | None:
         return b""

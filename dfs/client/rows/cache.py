@@ -496,12 +496,15 @@ class HeldRows:
         self._inodes.move_to_end(directory)
         return decode_entry(entry)[0] if entry else 0
 
-    def class_at(self, directory: int, name: bytes) -> int | None:
-        """The storage class of what has the name; 0 if nothing has; None if that is not known."""
+    def is_plain(self, directory: int, name: bytes) -> bool:
+        """Whether the name is known to be free, or to be the only name of an inode that has no
+        storage class, flags or extended attributes."""
         if not (number := self.lead(directory, name)):
-            return number
+            return number == 0
         row = self._inodes.get(number, UNKNOWN).decoded(number)
-        return None if row is None else row.storage_class
+        if row is None or row.storage_class or row.flags or row.xattr_names_bytes:
+            return False
+        return row.nlink == 1 or stat.S_ISDIR(row.mode)
 
     def name_of(self, directory: int, inode: int) -> bytes | None:
         """A known name in the directory that leads to the inode."""

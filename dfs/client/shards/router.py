@@ -182,9 +182,9 @@ class Router(Client):
         client = self._owner(inode) if self._routes else self._home
         return client.known_row(inode)
 
-    def known_class(self, directory: int, name: bytes) -> int | None:
+    def is_plain(self, directory: int, name: bytes) -> bool:
         client = self._owner(directory) if self._routes else self._home
-        return client.known_class(directory, name)
+        return client.is_plain(directory, name)
 
     def is_unchanged(self, row: Attributes) -> bool:
         client = self._owner(row.inode) if self._routes else self._home
