@@ -56,19 +56,17 @@ class EncryptedFile:
         if end <= offset:
             return 0
         start, stop = _sector_of(offset), _next_sector(end)
-        is_in_place = start == offset and stop - start <= len(buffer)
-        sectors = buffer[: stop - start] if is_in_place else memoryview(bytearray(stop - start))
-        got = read(sectors, start)
+        stored = memoryview(bytearray(stop - start))
+        got = read(stored, start)
         if got is None:
             return None
-        holes = list(_holes(sectors))
-        _transform(aes, Cipher.decryptor, sectors, start, sectors)
-        for at in holes:
+        is_whole = (start, stop) == (offset, end)
+        sectors = buffer[: stop - start] if is_whole else memoryview(bytearray(stop - start))
+        _transform(aes, Cipher.decryptor, stored, start, sectors)
+        for at in _holes(stored):
             sectors[at : at + SECTOR_BYTES] = _HOLE
-        if not is_in_place:
+        if not is_whole:
             buffer[: end - offset] = sectors[offset - start : end - start]
-        elif stop > end:
-            sectors[end - start :] = bytes(stop - end)
         return max(0, min(end, start + _sector_of(got)) - offset)
 
     # -- writing
