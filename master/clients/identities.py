@@ -23,7 +23,7 @@ from dfs.messages.identities import (
 from dfs.namespace.records import NUMBER_END
 from dfs.namespace.site_rows import is_name
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import IDENTITY
+from dfs.upgrade.levels import CLOSED_PAST, IDENTITY
 from master.history.snapshots.view import View
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -64,9 +64,9 @@ class IdentityService:
         is_possible = is_name(asked.name) and 0 < asked.directory < NUMBER_END
         if asked.directory == OTHER_SHARD:
             is_possible = not asked.name
-        # A cluster without the index has no web gateway, so `mv` need not wait for a commit there.
-        if is_possible and name_index.is_whole(self._tables):
-            return await self._commit(request)
+        is_of_use = level_at_least(self._tables, CLOSED_PAST) or name_index.is_whole(self._tables)
+        if is_possible and is_of_use and level_at_least(self._tables, IDENTITY):
+            return await self._propose(request)
         return Done()
 
     async def _commit(self, request: Request) -> object:
@@ -75,6 +75,9 @@ class IdentityService:
                 Code.UNAVAILABLE, "files have no identities until all nodes run dfs 0.10.0"
             )
         self._want_names()
+        return await self._propose(request)
+
+    async def _propose(self, request: Request) -> object:
         answer = await self._leases.propose(request.message)
         if isinstance(answer, Refused):
             raise Failure(Code(answer.code), answer.message, errno=answer.errno)

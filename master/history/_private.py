@@ -108,7 +108,9 @@ class Line:
     ) -> None:
         self._tables, self._caller, self._earlier = tables, caller, earlier
         places = directories_of(tables, earlier.holder)
-        self._passed = {top, *(one.number for at in places for one in openings.upwards(tables, at))}
+        above = [one for at in places for one in openings.upwards(tables, at)]
+        self._passed = {top, *(one.number for one in above)}
+        self._removed_above = [one.number for one in above if not one.nlink]
         self.seen: dict[int, int] = {}
 
     def is_open(self, want: int) -> bool:
@@ -120,7 +122,7 @@ class Line:
             return True
         if own and not still_allows(own, self._caller, want):
             return False
-        due, done = list(self._first_steps(want)), set[_Step]()
+        due, done = [*self._first_steps(want), *self._steps_above()], set[_Step]()
         while due:
             if (step := due.pop()) not in done:
                 done.add(step)
@@ -152,6 +154,13 @@ class Line:
                     if later and stat.S_ISDIR(later.mode) == stat.S_ISDIR(earlier.mode):
                         yield _Step(later.number, want, self._has_name(later, holder, name))
 
+    def _steps_above(self) -> Iterator[_Step]:
+        """Yield the removed directories above the earlier name that go on elsewhere."""
+        for directory in self._removed_above:
+            fate = fates.find(self._tables, directory)
+            if fate and (fate.heirs or fate.later or fate.left == Left.UNTRACED):
+                yield _Step(directory, EXECUTE)
+
     def _admits(self, step: _Step, due: list[_Step]) -> bool:
         """Judge one inode, and add those that follow it to `due`."""
         inode, fate = self._look_at(step.inode), fates.find(self._tables, step.inode)
@@ -164,7 +173,7 @@ class Line:
         for vacancy in fate.vacancies if fate else ():
             due += self._steps_at(vacancy, step.want)
         if inode is None or not inode.nlink:
-            return True
+            return fate is None or fate.left != Left.UNTRACED
         # If a save has passed it over, its other names are only backups.
         is_backup = fate is not None and fate.left in (Left.REPLACED, Left.DELETED)
         if step.is_reached:

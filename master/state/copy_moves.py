@@ -1,22 +1,25 @@
-"""Recognizes a move that copies, so that identities and versions can follow it.
+"""Recognizes a move that copies, so that identities, versions and the past can follow it.
 
 A rename between two volumes or keys fails with EXDEV. Programs then copy the file or tree, and
 remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
 removes a file of the source, and one of its type has appeared at its place in the destination,
-that is its copy. This needs the index of names, which a web gateway turns on.
+that is its copy. Below a directory within the source, this needs the index of names, which a
+web gateway turns on.
 
 A copy in another shard cannot be seen from here, and nothing follows it. The report only keeps the
-removals from passing for steps of a save. If such a move does not take place, the mover's saves
-that begin by removing a file of the source end its shares, until the report has expired.
+removals from passing for steps of a save, and closes their past (`master.state.trash.heirs`). If
+such a move does not take place, the mover's saves that remove a file of the source end its shares
+and close its past, until the report has expired.
 """
 
 from __future__ import annotations
 
 import stat
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from dfs.errors import Code, ignoring
-from dfs.layout import PATH_MAX_BYTES
+from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.identities import OTHER_SHARD, ExpectCopyMove
 from dfs.namespace import saves
@@ -24,6 +27,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.tables import DENTRIES
+from dfs.upgrade.levels import CLOSED_PAST
 from master.state import name_index
 from master.state.expiring_notes import ExpiringNotes
 from master.state.identities import records as identities
@@ -49,6 +53,8 @@ class Copy(NamedTuple):
 
 _MOVES = ExpiringNotes(b"m", _Move, lasts_ns=COPYING_MAX_NS)  # by the source's inode
 _DISPLACED = ExpiringNotes(b"d", int, lasts_ns=GAP_NS)  # the mover, by the inode that he replaces
+# By `_mover`. It spares the removals of all other users the climb to the top of a move.
+_MOVERS = ExpiringNotes(b"u", bool, lasts_ns=COPYING_MAX_NS)
 
 
 def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
@@ -60,9 +66,16 @@ def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
     if is_from_here:
         move = _Move(command.uid, destination, replaces, transaction.now_ns)
         _MOVES.put(transaction, key(command.source), move)
+        if transaction.level >= CLOSED_PAST:
+            _MOVERS.put(transaction, _mover(command.uid), True)
     if replaces and (not is_from_here or _is_other_file(transaction, command, replaces)):
         _DISPLACED.put(transaction, key(replaces), command.uid)
     return Done()
+
+
+def _mover(uid: int) -> bytes:
+    """An erasure takes the first number of a subject for an inode."""
+    return key(0) + b"%d" % uid
 
 
 def _is_other_file(transaction: Transaction, command: ExpectCopyMove, replaced: int) -> bool:
@@ -123,6 +136,22 @@ def leaves_shard(transaction: Transaction, at: bytes, source: int) -> bool:
     return False
 
 
+def may_be_moved(transaction: Transaction, at: bytes, source: int) -> bool:
+    """Whether the removal of the name `at` may end a move, even if `copy_of` finds no copy."""
+    with ignoring(Code.DISK):
+        if _MOVERS.find(transaction, _mover(transaction.uid)):
+            moves = _moves_above(transaction, at, source)
+            return any(_may_have_arrived(transaction, move) for move, _ in moves)
+    return False
+
+
+def _may_have_arrived(transaction: Transaction, move: _Move) -> bool:
+    if key_number(move.destination) == OTHER_SHARD:
+        return True
+    top = _at(transaction, move.destination)
+    return top is not None and top.inode.number != move.replaces
+
+
 def _is_alike(copy: Inode, source: Inode) -> bool:
     """A mount may commit the copy's size only after the removal of the source."""
     has_same_type = stat.S_IFMT(copy.mode) == stat.S_IFMT(source.mode)
@@ -141,20 +170,31 @@ def _in_destination(transaction: Transaction, at: bytes, number: int) -> Copy | 
 def _move_above(
     transaction: Transaction, at: bytes, number: int
 ) -> tuple[_Move | None, list[bytes]]:
-    """Climb to the top of a move of this user. Returns it, with the names on the way."""
+    return next(_moves_above(transaction, at, number), (None, []))
+
+
+def _moves_above(
+    transaction: Transaction, at: bytes, number: int
+) -> Iterator[tuple[_Move, list[bytes]]]:
+    """Climb to the tops of this user's moves, and yield each with the names on the way.
+
+    Without the index, the names of directories are empty, and lead to no copy.
+    """
     directory, name = key_number(at), at[8:]
     climbed: list[bytes] = []
     while len(climbed) < PATH_MAX_BYTES:
         move = _MOVES.find(transaction, key(number))
         if move is not None and move.uid == transaction.uid:
-            return move, climbed
+            yield move, list(climbed)
         above = name_index.names_of(transaction.tables, directory, 1)
+        if not above and directory != ROOT_INODE and transaction.level >= CLOSED_PAST:
+            inode = find_inode(transaction.tables, directory)
+            above = ((inode.parent, b""),) if inode else ()
         if not above:
             break
         climbed.append(name)
         number = directory
         directory, name = above[0]
-    return None, []
 
 
 def _top_of(transaction: Transaction, move: _Move) -> Copy | None:

@@ -44,6 +44,7 @@ class Left(enum.IntEnum):
     REMOVED = 1
     REPLACED = 2  # by its next version
     DELETED = 3  # the next file of that name is certainly another file
+    UNTRACED = 4  # it may go on anywhere. While it has no name, its past is only for its owner
 
 
 class Vacancy(NamedTuple):
@@ -176,6 +177,7 @@ def _merge(tables: Tables, predecessor: int, number: int, fate: Fate) -> None:
     if (earlier := find(tables, predecessor)) is None:
         return
     own = [fate.own] if fate.own and fate.left != Left.REPLACED else []
+    own += [_NOBODY] if fate.left == Left.UNTRACED else []
     closed = (one for one in own if not openings.admits_all(one))
     merged = earlier._replace(
         heirs=(*(one for one in earlier.heirs if one != number), *fate.heirs),

@@ -3,6 +3,8 @@
 **The rule.** An inode that loses a name *waits* at it, and whoever has the name next is its *heir*.
 A move to a backup name counts as a loss, since editors save in that way. A certain deletion has no
 heir. `master.history._private` judges a past by all heirs, and by the directories above them.
+The heir of a move that copies is the copy. If that cannot be found, the inode is *untraced*, and
+its past is only for its owner.
 
 **Little is recorded.** As long as the heir has the name, it is found there. And an inode without a
 fate (`fates`) waits where the trash or a snapshot has it. So creating, saving and removing a file
@@ -38,7 +40,7 @@ class Loss(NamedTuple):
     inode: Inode
     left: Left
     is_in_trash: bool
-    copy: Copy | None
+    copy: Copy | None = None
 
 
 def left_by(lost: Lost) -> Left:
@@ -57,13 +59,14 @@ def follow_loss(tables: Tables, loss: Loss, earlier: list[Found]) -> None:
         snapshots.catalog(tables).next_inode,
     )
     is_spare = has_links and left == Left.REMOVED
-    is_followed = bool(fate or copy) or (is_spare and is_in_trash)
+    has_moved = copy is not None or left == Left.UNTRACED
+    is_followed = bool(fate) or has_moved or (is_spare and is_in_trash)
     is_followed = is_followed or (is_directory and fates.has_vacancies(tables, inode.number))
     if inode.number < next_inode and not is_followed:
         is_followed = past.has_changed(tables, inode.number) or (
             has_links and past.is_in_a_snapshot(tables, inode.number, snapshots.catalog(tables))
         )
-    if left == Left.DELETED or (left == Left.REMOVED and not _closes_nothing(inode)):
+    if has_moved or left == Left.DELETED or (left == Left.REMOVED and not _closes_nothing(inode)):
         is_followed |= _tie(tables, at, inode, earlier, next_inode)
     if not is_followed or (fate and _is_record_of_gateway(tables, key_number(at))):
         return
@@ -72,7 +75,7 @@ def follow_loss(tables: Tables, loss: Loss, earlier: list[Found]) -> None:
         placed = fates.find(tables, copy.inode.number) or Fate(Left.MOVED, key_number(copy.at))
         fates.put(tables, copy.inode.number, placed)
         fate = fate._replace(heirs=(*fate.heirs, copy.inode.number))
-    else:
+    elif not has_moved:
         vacancy = Vacancy(at[:8] if left == Left.DELETED else at, is_directory, is_spare)
         fate = fate._replace(vacancies=(*fate.vacancies, vacancy))
     fates.put(tables, inode.number, fate._replace(left=left))

@@ -262,9 +262,8 @@ def _lose_name(
         is_final=is_final,
     )
     if transaction.level >= CLOSED_PAST:
-        copy = copy_moves.copy_of(transaction, at, inode) if has_moved else None
-        loss = heirs.Loss(at, inode, _left(transaction, how, is_final=is_final), bool(lost), copy)
-        heirs.follow_loss(tables, loss, earlier)
+        loss = heirs.Loss(at, inode, _left(transaction, how, is_final=is_final), bool(lost))
+        heirs.follow_loss(tables, loss if replaced else _with_move(transaction, loss), earlier)
     if lost is not None and has_versions:
         versions.thin_out(transaction, at)
     if lost is None or not has_trees:
@@ -273,6 +272,16 @@ def _lose_name(
         trees.put_removals(tables, number, own)
     began_ns = lost.lost_ns if own is None else own.began_ns
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
+
+
+def _with_move(transaction: Transaction, loss: heirs.Loss) -> heirs.Loss:
+    """If a removal ends a move, add the copy, or that it cannot be found."""
+    at, inode = loss.at, loss.inode
+    if not copy_moves.may_be_moved(transaction, at, inode.number):
+        return loss
+    if copy := copy_moves.copy_of(transaction, at, inode):
+        return loss._replace(copy=copy)
+    return loss._replace(left=Left.UNTRACED)
 
 
 def _left(transaction: Transaction, how: How, *, is_final: bool) -> Left:
