@@ -184,6 +184,13 @@ def test_a_copy_onto_the_same_key_keeps_the_objects_own_key(tmp_path) -> None:
         begun = xml.read(await s3.good("POST", "/k?uploads"), "InitiateMultipartUploadResult")
         part = f"/k?partNumber=1&uploadId={begun['UploadId']}"
         assert b"would lose the key" in (await s3.ask("PUT", part, x_amz_copy_source=own))[1]
+        begun = await s3.good("POST", "/k?uploads", x_amz_storage_class="STANDARD")
+        upload = f"/k?uploadId={xml.read(begun, 'InitiateMultipartUploadResult')['UploadId']}"
+        copied = await s3.good("PUT", f"{upload}&partNumber=1", x_amz_copy_source=own)
+        parts = {"Part": {"PartNumber": 1, "ETag": xml.read(copied, "CopyPartResult")["ETag"]}}
+        await s3.good("POST", upload, xml.write("CompleteMultipartUpload", parts))
+        assert (await s3.good("GET", "/k"), await listed(s3)) == (DATA, ["STANDARD"])
+        await s3.good("PUT", "/k", DATA, x_amz_storage_class="SECRET")
         await s3.good("PUT", "/k", x_amz_copy_source=own, x_amz_storage_class="STANDARD")
         assert (await s3.good("GET", "/k"), await listed(s3)) == (DATA, ["STANDARD"])
 

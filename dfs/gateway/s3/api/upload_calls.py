@@ -28,6 +28,7 @@ from dfs.gateway.s3.checksums import COMBINED, HEADER, KINDS
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import encryption
+from dfs.gateway.s3.store.classes import HEADER as CLASS_HEADER
 from dfs.gateway.s3.store.objects import OF_OTHERS
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.uploads import Completion, Part, Upload, Wanted
@@ -121,7 +122,7 @@ async def copy_part(call: Call) -> Response:
     upload, number = await _upload(call), call.number("partNumber")
     sealer = await encryption.for_old(call, upload.record.sealed)
     origin = await source_of(call)
-    if origin.own_class and upload.record.storage_class is None:
+    if origin.own_class and CLASS_HEADER not in (upload.said or {}):
         text = f"the object would lose the key of its storage class {origin.own_class[1]}"
         raise S3Error("InvalidRequest", f"{text}: name a class when you begin the upload")
     source = origin.found
