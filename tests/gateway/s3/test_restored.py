@@ -282,3 +282,18 @@ def test_a_copy_keeps_its_version_id_until_root_changes_it(
     subprocess.run(["sh", "-ec", line], cwd=site.mount / "s3" / bucket, check=True)
     ids = [alice.head_object(Bucket=bucket, Key=key).get("VersionId") for key in ("d/k", "edited")]
     assert ids[0] == version != ids[1]
+
+
+@pytest.mark.mount
+@pytest.mark.parametrize("how", [{}, WAYS["customer"]], ids=["plain", "customer"])
+def test_a_copy_of_an_empty_version_keeps_its_id_until_it_gets_bytes(
+    site: Site, alice: Client, bucket: str, tmp_path: Path, how: dict[str, str]
+) -> None:
+    alice.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    version = alice.put_object(Bucket=bucket, Key="k", Body=b"", **how)["VersionId"]
+    tar = f"tar --xattrs --xattrs-include='*' -f {tmp_path}/tar"
+    line = f"cp -a k edited; echo two >edited; {tar} -c k; mkdir d; {tar} -x -C d"
+    subprocess.run(["sh", "-ec", line], cwd=site.mount / "s3" / bucket, check=True)
+    listed = alice.list_object_versions(Bucket=bucket)["Versions"]
+    ids = {one["Key"]: one["VersionId"] for one in listed}
+    assert ids == {"k": version, "d/k": version, "edited": "null"}

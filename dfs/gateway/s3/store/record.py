@@ -6,7 +6,8 @@ object.
 The ETag and the checksums belong to one inode with one `data_version`. If a mount has written to
 the file since, or copied it with its attributes, they do not count. The ETag is then made from
 inode and version, and changes with them. A version id ends with the first change of its file's
-bytes, which is then the version `null`.
+bytes, which is then the version `null`. The mount ends that of a copy (`dfs.files.s3_rules`). It
+cannot tell an empty one from a file that tar has yet to fill, so that ends here, by its size.
 
 The description of the encryption also holds for copies of the file. A copy with the same time of
 its last change has the same bytes. For other files the bytes have to be examined (`restored`).
@@ -28,6 +29,8 @@ from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.s3.store.cipher import Sealed
 from dfs.messages.common import Attributes
+
+_ETAG_OF_NOTHING = hashlib.md5(usedforsecurity=False).hexdigest()
 
 
 class Grant(msgspec.Struct, frozen=True):
@@ -63,6 +66,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     inode: int = 0  # inode and `version` identify the file that the ETag and checksums belong to
     version: int = 0
     mtime_ns: int = 0  # the file's mtime when `sealed` was last known to be right
+    is_empty: bool = False  # that file has no bytes. In older records only the ETag tells
     etag: str = ""
     sums: dict[str, str] = {}
     composite: bool = False  # the checksums are computed from those of the parts
@@ -96,6 +100,7 @@ class Record(msgspec.Struct, omit_defaults=True):
         """
         self.inode, self.version = (0, 0) if file is None else stamp_of(file)
         self.mtime_ns = 0 if file is None or self.sealed is None else file.mtime_ns
+        self.is_empty = file is not None and not (file.size_bytes or self.is_object)
 
     @property
     def part_count(self) -> int:
@@ -136,6 +141,7 @@ def with_bytes_of(own: bytes, source: bytes) -> bytes:
         return own
     source_fields = there.inode, there.version, there.mtime_ns, there.etag, there.sealed
     record.inode, record.version, record.mtime_ns, record.etag, record.sealed = source_fields
+    record.is_empty = there.is_empty
     return record.encode()
 
 
@@ -156,8 +162,13 @@ class Found:
 
     @property
     def is_rewritten(self) -> bool:
-        """Whether the file for which the record was made has got other bytes since."""
+        """Whether the file for which the record was made has got other bytes since.
+
+        Of a copy, this is known only if the original was empty.
+        """
         file, record = self.attributes, self.record
+        if self.size_bytes and (record.is_empty or record.etag == _ETAG_OF_NOTHING):
+            return True
         return file.inode == record.inode and not is_as_recorded(
             file, file.inode, record.version, 0
         )
