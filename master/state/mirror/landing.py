@@ -30,12 +30,14 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
 from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES
+from dfs.upgrade.levels import CLOSED_PAST
 from master.state import effects, inode_classes, quota_use, trash
 from master.state.commands import WakeKept
 from master.state.mirror import records, staging
 from master.state.mirror.commands import BeginLanding, LandRows
 from master.state.quota_use import Quota
 from master.state.transaction import Transaction
+from master.state.trash import heirs
 from master.state.trash.records import KEEPS
 from master.tables import QUOTAS, SETTINGS, Tables
 
@@ -73,6 +75,8 @@ def land_rows(transaction: Transaction, command: LandRows) -> Done:
                 break
             _land_inode(tables, rows, key_number(at), value, reclassed)
         elif records.is_row(at):
+            if site_rows.table_of(at) == DENTRIES and transaction.level >= CLOSED_PAST:
+                heirs.follow_landing(tables, site_rows.key_of(at), value)
             _land_row(tables, rows, at, value)
         landed += 1
     effects.carry_out(transaction, rows, has_trash=False)

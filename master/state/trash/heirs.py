@@ -4,7 +4,7 @@
 A move to a backup name counts as a loss, since editors save in that way. A certain deletion has no
 heir. `master.history._private` judges a past by all heirs, and by the directories above them.
 The heir of a move that copies is the copy. If that cannot be found, the inode is *untraced*, and
-its past is only for its owner.
+its past is only for its owner. So is one that loses its name at a mirror, which sees no steps.
 
 **Little is recorded.** As long as the heir has the name, it is found there. And an inode without a
 fate (`fates`) waits where the trash or a snapshot has it. So creating, saving and removing a file
@@ -96,6 +96,20 @@ def follow_move(tables: Tables, old: bytes, new: bytes, inode: Inode, earlier: l
         vacancies = ()  # that was no save: a file has been renamed in two steps
     moved = (fate or Fate(Left.MOVED))._replace(left=Left.MOVED, moved_to=key_number(new))
     fates.put(tables, inode.number, moved._replace(vacancies=vacancies))
+
+
+def follow_landing(tables: Tables, at: bytes, entry: bytes) -> None:
+    """Note that a mirror's round gives a name another entry, or none. That is not written yet."""
+    before = tables.get(DENTRIES, at)
+    number = decode_entry(before)[0] if before else 0
+    if not number or (entry and decode_entry(entry)[0] == number):
+        return
+    catalog, inode = snapshots.catalog(tables), _last_state(tables, number)
+    earlier = records.of_name(tables, key_number(at), at[8:])
+    is_heir = inode is not None and _tie(tables, at, inode, earlier, catalog.next_inode)
+    fate = fates.find(tables, number)
+    if is_heir or fate or past.is_in_a_snapshot(tables, number, catalog):
+        fates.put(tables, number, (fate or Fate(Left.UNTRACED))._replace(left=Left.UNTRACED))
 
 
 def _closes_nothing(inode: Inode) -> bool:
