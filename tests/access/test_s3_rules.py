@@ -2,43 +2,19 @@
 
 from __future__ import annotations
 
-import errno
 from unittest.mock import AsyncMock
 
 import pytest
 
 from dfs.client import snapshots
-from dfs.client.tree import Tree
-from dfs.errors import ONLY_S3, Failure
 from dfs.files.s3_rules import ENCRYPTS
 from dfs.gateway.s3.store import _versioned
-from dfs.library.access import Access
 from dfs.library.backend import OpenFlags
-from dfs.library.cluster import ClusterBackend
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr
+from tests.access.refusals import ENCRYPTING, library, refuse
 from tests.access.rig import VERSIONED, simulated
 from tests.gateway.web.site import ANN
-
-ENCRYPTING = (
-    b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>"
-    b"<SSEAlgorithm>AES256</SSEAlgorithm>"
-    b"</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
-)
-
-
-def library(rig):
-    """As root, like most commands."""
-    client = rig.client
-    tree = Tree(client, ROOT)
-    return ClusterBackend(Access(client.env, client, tree, ROOT, 0o022, client.shared.config))
-
-
-async def refuse(*changes):
-    for change in changes:
-        with pytest.raises(Failure, match=r"/s3/box.*, so ") as refused:
-            await change()
-        assert (refused.value.errno, refused.value.detail) == (errno.EPERM, ONLY_S3)
 
 
 @simulated

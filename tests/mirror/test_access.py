@@ -15,9 +15,9 @@ from dfs.library.backend import OpenFlags
 from dfs.messages.mirror import Demote, Promote
 from master.state.trash import fates
 from master.tables import SETTINGS
+from tests.access.documents import Document, misjudged
+from tests.access.refusals import ENCRYPTING, library, refuse
 from tests.access.rig import VERSIONED, Rig
-from tests.access.test_heirs import Document, misjudged
-from tests.access.test_s3_rules import ENCRYPTING, library, refuse
 from tests.gateway.web.site import ANN, BOB, Site
 from tests.mirror.sites import play
 
