@@ -118,7 +118,7 @@ def _closes_nothing(inode: Inode) -> bool:
 
 
 def _is_set_aside(old: bytes, new: bytes) -> bool:
-    return not saves.is_temporary(old[8:]) and saves.is_temporary_for(new[8:], old[8:])
+    return saves.is_temporary_for(new[8:], old[8:]) and not saves.is_temporary(old[8:])
 
 
 def _is_numbered(old: bytes, new: bytes) -> bool:

@@ -116,14 +116,15 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
     moves = [
         (at, inode, of_name(transaction.tables, key_number(at), at[8:])) for at, inode, _ in moved
     ]
+    found = {number: find_inode(transaction.tables, number) for _, number, _ in moved}
     if transaction.level >= CLOSED_PAST:
         places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
-        for at, inode, earlier in moves:
-            if before := find_inode(transaction.tables, inode):
-                heirs.follow_move(transaction.tables, at, places[inode], before, earlier)
-    for at, inode, earlier in moves:
+        for at, number, earlier in moves:
+            if before := found[number]:
+                heirs.follow_move(transaction.tables, at, places[number], before, earlier)
+    for at, number, earlier in moves:
         if changes[DENTRIES][at] is None:
-            _note_move(transaction, at, inode, earlier)
+            _note_move(transaction, at, found[number], earlier)
     if transaction.level >= TREES_LEVEL:
         versions.take_along(transaction, changes, moves)
 
@@ -353,10 +354,11 @@ def _saved_over(transaction: Transaction, at: bytes, inode: int) -> Age | None:
     return None if tables.get(DENTRIES, original) is None else age
 
 
-def _note_move(transaction: Transaction, at: bytes, number: int, earlier: list[Found]) -> None:
+def _note_move(
+    transaction: Transaction, at: bytes, inode: Inode | None, earlier: list[Found]
+) -> None:
     """Note the age of a name that a file is moved away from, unless it is too young to count."""
     tables = transaction.tables
-    inode = find_inode(tables, number)
     if inode is None:
         name_ages.drop(tables, at)
         return
