@@ -56,17 +56,19 @@ class EncryptedFile:
         if end <= offset:
             return 0
         start, stop = _sector_of(offset), _next_sector(end)
-        stored = memoryview(bytearray(stop - start))
-        got = read(stored, start)
+        is_in_place = start == offset and stop - start <= len(buffer)
+        sectors = buffer[: stop - start] if is_in_place else memoryview(bytearray(stop - start))
+        got = read(sectors, start)
         if got is None:
             return None
-        is_whole = (start, stop) == (offset, end)
-        sectors = buffer[: stop - start] if is_whole else memoryview(bytearray(stop - start))
-        _transform(aes, Cipher.decryptor, stored, start, sectors)
-        for at in _holes(stored):
+        holes = list(_holes(sectors))
+        _transform(aes, Cipher.decryptor, sectors, start, sectors)
+        for at in holes:
             sectors[at : at + SECTOR_BYTES] = _HOLE
-        if not is_whole:
+        if not is_in_place:
             buffer[: end - offset] = sectors[offset - start : end - start]
+        elif stop > end:
+            sectors[end - start :] = bytes(stop - end)
         return max(0, min(end, start + _sector_of(got)) - offset)
 
     # -- writing
