@@ -686,12 +686,12 @@ class Operations(pyfuse3.Operations):
         ctx: Ctx,
     ) -> pyfuse3.EntryAttributes:
         made = await self._changes.perform(operation, ctx)
-        made = await self._s3[ctx.uid != 0].marked(operation, made)
         assert isinstance(made, Attributes), made
         self._kernel_cache.restarts.note_done(ctx.pid)
         if isinstance(operation, MakeDirectory):
+            made = await self._s3[ctx.uid != 0].marked(operation, made)
             made = await self._own_keys.created(operation, made, ctx.pid)
-        if self._backend.is_open(made.inode):
+        elif self._backend.is_open(made.inode):
             # This is a new link to a file that is being written, of which the masters know an old
             # size.
             made = await self._backend.attributes(made.inode)

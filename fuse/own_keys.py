@@ -109,7 +109,7 @@ class OwnKeys:
         has_notes = not (
             self._vacated.is_empty and self._refused.is_empty and self._originals.is_empty
         )
-        if not has_notes and not document_of(operation.name):
+        if not has_notes and (type(operation) is MakeDirectory or not document_of(operation.name)):
             return made
         name = operation.parent, operation.name
         try:

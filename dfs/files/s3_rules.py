@@ -100,9 +100,9 @@ class S3Rules:
         elif not self._for_backups and isinstance(operation, _ADDING):
             await self.check_adding(operation.parent)
 
-    async def marked(self, operation: Operation, answer: Answer) -> Answer:
+    async def marked(self, operation: MakeDirectory, answer: Attributes) -> Attributes:
         """Pass `ENCRYPTS` on to a directory that a backup has made."""
-        if self._for_backups and type(operation) is MakeDirectory and type(answer) is Attributes:
+        if self._for_backups and self._source.known_xattr(operation.parent, ENCRYPTS) != b"":
             mark = (await self._attribute(operation.parent, ENCRYPTS)).removesuffix(UNFINISHED)
             if mark:
                 await self._source.perform(SetXattr(answer.inode, ENCRYPTS, mark, 0, ROOT))
