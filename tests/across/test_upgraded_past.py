@@ -103,7 +103,7 @@ def make_past(users, scratch):
     users.dfs("snapshot", "create", "then")
 
 
-@pytest.mark.long(covered_by="test_the_present_file_decides_about_its_snapshots")
+@pytest.mark.long(covered_by="access/test_heirs.py")
 def test_the_past_of_the_level_before_is_closed_and_whole_for_its_owner(tmp_path):
     local = Cluster(tmp_path)
     users, local.source = Users(local), source_of("d6973cec", tmp_path / "earlier")
