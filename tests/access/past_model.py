@@ -3,6 +3,9 @@
 Ann writes all. Each content is a marker that occurs nowhere else. Nobody may get a content that
 they could never read while it was current, or whose document is closed to them now. But a content
 stays open to its last owner, and whoever is given a folder gets what was lost in it.
+
+A snapshot is entered by the folders of its time. Closing one closes all that it held then, also
+the documents that have left it since.
 """
 
 from __future__ import annotations
@@ -31,6 +34,10 @@ class Node:
     @property
     def path(self):
         return f"{self.parent.path if self.parent else ''}/{self.name}"
+
+    @property
+    def folders_above(self):
+        return (self.parent, *self.parent.folders_above) if self.parent else ()
 
     def allows(self, user, want):
         is_in_group = user in (self.gid, self.guest if self.mode & 0o070 else None)
@@ -72,5 +79,7 @@ class Past:
         could = user in one.ever or one.document.lies_in_a_folder_of(user)
         return user == one.owner or (could and one.document.is_open_to(user))
 
-    def must_read(self, user, marker):
-        return user in self.contents[marker].always
+    def must_read(self, user, marker, folders):
+        """In a snapshot that has the content below these folders."""
+        is_reached = all(one.is_open_to(user, SEARCH) for one in folders)
+        return is_reached and user in self.contents[marker].always

@@ -183,7 +183,7 @@ class PastWorld:
         name = f"then{next(self._numbers)}"
         await snapshots.create(self.client, name.encode())
         present = (one for one in self.model.documents if not one.is_removed)
-        self._snapshots += [(name, one.path, one.content) for one in present]
+        self._snapshots += [(name, one.path, one.content, one.folders_above) for one in present]
 
     # -- trying
 
@@ -196,11 +196,17 @@ class PastWorld:
                 got = set(MARKER.findall(b" ".join([one async for one in way(user)]).decode()))
                 wrong = {one for one in got if not self.model.may_read(user, one)}
                 if name in ("mount", "library"):
-                    frozen = (content for _, _, content in self._snapshots)
-                    wrong |= {one for one in frozen if self.model.must_read(user, one)} - got
+                    wrong |= self._due_from_snapshots(user) - got
                 for one in sorted(wrong):
                     about = f"{one} is {'read' if one in got else 'refused'}"
                     self.differences.append((f"past {name}", user, f"{about}: {self._state(one)}"))
+
+    def _due_from_snapshots(self, user):
+        return {
+            content
+            for _, _, content, folders in self._snapshots
+            if self.model.must_read(user, content, folders)
+        }
 
     def _state(self, marker):
         node, steps = self.model.contents[marker].document, []
@@ -216,7 +222,7 @@ class PastWorld:
         """The calls of a kernel, which checks the permissions that it is shown."""
         mounted, caller = MountedPast(self.client), Credentials(user, user)
         ctx = SimpleNamespace(uid=user, gid=user, pid=0)
-        for name, path, _ in self._snapshots:
+        for name, path, *_ in self._snapshots:
             with suppress(Failure, FUSEError):
                 at = await self.client.attributes(snapshot_inodes.SNAPSHOTS)
                 for step in f"{name}{path}".split("/"):
@@ -228,7 +234,7 @@ class PastWorld:
 
     async def _library(self, user):
         files = self._files(user)
-        for name, path, _ in self._snapshots:
+        for name, path, *_ in self._snapshots:
             with suppress(Failure):
                 found = await Tree(self.client, files.caller).find(
                     f"/.snapshots/{name}{path}".encode()
@@ -263,7 +269,7 @@ class PastWorld:
                 ).data
 
     async def _webdav(self, user):
-        for name, path, _ in self._snapshots[-2:]:
+        for name, path, *_ in self._snapshots[-2:]:
             yield (await self.devices[user].ask("GET", f"/dav/.snapshots/{name}{path}")).data
 
     async def _s3(self, user):

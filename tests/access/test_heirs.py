@@ -89,6 +89,24 @@ async def test_other_files_and_backups_close_nothing(rig):
     assert await misjudged(documents) == []
 
 
+@pytest.mark.parametrize("way_out", ["move", "link"])
+@pytest.mark.parametrize("is_hidden", [False, True])
+@simulated
+async def test_closing_a_folder_closes_the_past_of_a_file_that_has_left_it(rig, way_out, is_hidden):
+    [document] = (await in_snapshot(rig, [(way_out,)])).values()
+    closed = left = document.first.rpartition("/")[0]
+    if is_hidden:
+        await rig.site.folder(ANN, closed := f"{document.top}/private", 0o700)
+        await rig.move(left, f"{closed}/d")
+    else:
+        await rig.chmod(closed, 0o700)
+    assert await steps.reads(rig, BOB, document.path)
+    assert not await document.is_in_snapshot_for(BOB)
+    assert await document.is_in_snapshot_for(ANN)
+    await rig.chmod(closed, 0o755)
+    assert await document.is_in_snapshot_for(BOB)
+
+
 @simulated
 async def test_a_line_does_not_grow_with_the_saves(rig):
     [document] = (await in_snapshot(rig, [("vim", "rename") * 20])).values()
