@@ -30,17 +30,19 @@ async def versions_shown(call: Call, key: str) -> list[Version]:
     if (directory := await files.descend(call.bucket.directory, split(key)[0][:-1])) is None:
         return kept  # `may_list` has admitted only owners
     asked = ListLost(directory, call.identity.credentials, split(key)[0][-1])
-    closed_ns = (await files.client.cluster_call(asked, LostNames)).closed_until_ns
+    losses = await files.client.cluster_call(asked, LostNames)
     current = await call.parts.objects.find(files, call.bucket, key)
     if current is None and not kept[0].is_marker:  # the file may be elsewhere now, and closed
         return [one for one in kept if one.found.attributes.uid == call.identity.uid]
-    # A version was lost when the next one was made. The time of a copy is that of its original.
-    newer = [(current or kept[0].found).attributes, *(one.found.attributes for one in kept)]
+    # Only the trash knows when a version was lost. The next one that is kept does not tell: those
+    # between may be gone. So without a record, the time at which the version was made counts.
+    in_sight = {one.inode for one in losses.lost}
     return [
         one
-        for one, after in zip(kept, newer, strict=False)
-        if min(after.btime_ns, after.mtime_ns) >= closed_ns
-        or one.found.attributes.uid == call.identity.uid
+        for one in kept
+        if (file := one.found.attributes).inode in in_sight
+        or min(file.btime_ns, file.mtime_ns) >= losses.closed_until_ns
+        or file.uid == call.identity.uid
     ]
 
 

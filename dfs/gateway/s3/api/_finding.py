@@ -47,19 +47,23 @@ async def look_up(call: Call, key: str, version_id: str) -> tuple[Found | None, 
                 fields = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
                 raise _Deleted("NoSuchKey", f"{key!r} was deleted", fields)
         return current, False
-    shown = await versions_shown(call, key)
-    for version in shown:
+    for version in await versions_shown(call, key):
         if version.id == version_id:
             if version.is_marker:
                 fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
                 raise _Deleted("MethodNotAllowed", "that version is a delete marker", fields)
             if version_id != NULL and version.found.is_rewritten:  # through another hard link
                 break
-            last = current or next(one.found for one in shown if not one.is_marker)
-            if not call.is_readable(last):
+            if not call.is_readable(current or await _last_object(call, key, version.found)):
                 raise S3Error("AccessDenied", f"you may not read {key!r}")
             return version.found, True
     return None, False
+
+
+async def _last_object(call: Call, key: str, default: Found) -> Found:
+    """Return the newest version of a deleted key, whether or not the caller may know of it."""
+    kept = await call.parts.versions.of_key(call.bucket, key)
+    return next((one.found for one in kept if not one.is_marker), default)
 
 
 def note_use_of_version(call: Call, found: Found, version_id: str) -> None:
