@@ -10,7 +10,7 @@ import errno
 import logging
 import stat
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, TypeVar, overload
 
@@ -431,12 +431,17 @@ class Client(Files):
         return await self._perform(operation, session)
 
     async def _perform(self, operation: Operation, session: ClientSession | None) -> Answer:
+        if type(operation) is Rename or type(operation) is MakeLink:
+            await self._write_before(operation)
+        may_lack_space = self.shared.dirty_budget.taken_bytes and self.shared.recovery
+        removed = await self._file_removed_by(operation) if may_lack_space else None
         try:
-            done = await self._perform_here(operation, session)
-            if done is not None:
-                return await self._answer(done) if self.shared.sync else done
-            perform = partial(self.shared.sessions.perform, operation, session=session)
-            answer = await self.shared.quotas.patiently(perform)
+            with removed.removal() if removed else nullcontext():
+                done = await self._perform_here(operation, session)
+                if done is not None:
+                    return await self._answer(done) if self.shared.sync else done
+                perform = partial(self.shared.sessions.perform, operation, session=session)
+                answer = await self.shared.quotas.patiently(perform)
         except Failure as failure:
             if type(operation) is Rename and failure.errno == errno.EXDEV:
                 return await self._rename_across(operation, failure, session)
@@ -490,23 +495,21 @@ class Client(Files):
         self, operation: Operation, session: ClientSession | None = None
     ) -> Attributes | Done | None:
         """Carry out an operation here. None: the leader has to do it."""
-        if type(operation) is Rename or type(operation) is MakeLink:
-            await self._write_before(operation)
-        if not self.shared.credit.left_bytes:
-            await self._before_removal(operation)
         if _is_of_nameless(operation):
             return None
         return await self.shared.local.perform(operation, session=session)
 
-    async def _before_removal(self, operation: Operation) -> None:
-        """A full cluster must not keep a program from removing a file (J17)."""
+    async def _file_removed_by(self, operation: Operation) -> FileState | None:
+        """The file that would lose its last name. A full cluster must not prevent that (J17)."""
         match operation:
             case (
                 Unlink(parent=parent, name=name) | Rename(new_parent=parent, new_name=name, flags=0)
             ):
-                inode = await self._inode_at(parent, name)
-                if inode in self._files and (row := self.known_row(inode)) and row.nlink == 1:
-                    self._files[inode].drop_stuck()
+                file = self._files.get(await self._inode_at(parent, name))
+                if file is not None and not file.is_clean:
+                    with ignoring(Code.ERRNO):  # the operation itself says what is wrong
+                        return file if (await self.lookup(parent, name)).nlink == 1 else None
+        return None
 
     async def _write_before(self, operation: Rename | MakeLink) -> None:
         """Write out a file before a name leads to it: no name gets ahead of its file's data (C4).
@@ -522,10 +525,12 @@ class Client(Files):
             inode = await self._inode_at(operation.parent, operation.name)
             if inode:
                 replaced = await self._inode_at(operation.new_parent, operation.new_name)
-        if replaced not in (0, inode):
-            await self._sync_before_replacing(inode)
-        elif inode in self._files:
-            await self._files[inode].flush()
+        file = self._files.get(inode)
+        with file.until_refused() if file else nullcontext():
+            if replaced not in (0, inode):
+                await self._sync_before_replacing(inode)
+            elif file:
+                await file.flush()
         if isinstance(operation, MakeLink) and operation.first:
             known = self._history_of(inode)
             if known is not None:

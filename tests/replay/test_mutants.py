@@ -23,7 +23,7 @@ from master.clients.remains import RemainsKeeper
 from master.state import remains
 from tests.house import ROOT
 from tests.marks import always
-from tests.replay import aftermath, crossings, crowding  # noqa: F401 -- they have scenes
+from tests.replay import aftermath, crossings, crowding, removals  # noqa: F401 -- they have scenes
 from tests.replay.scenes import SCENES
 from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
@@ -269,6 +269,20 @@ edit(
     FileSpace._wait,
     "if oldest > self.accepted:",
     "if True:",
+)
+edit(
+    "J17 the data of a file that is being removed waits",
+    "a_file_is_removed_before_its_data_is_refused",
+    FileSpace._drop_if_unwanted,
+    "if self._removals and self.stuck:",
+    "if False:",
+)
+edit(
+    "J17 a rename waits for space",
+    "calls_that_lock_a_file_are_refused_while_its_data_waits_and_drop_none",
+    FileSpace._wait,
+    "scope.cancel()",
+    "pass",
 )
 replace(
     "J18 a writer waits for the trash without end",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.replay import aftermath, crossings, crowding, storm  # noqa: F401 -- they have scenes
+from tests.replay import aftermath, crossings, crowding, filling, removals, storm  # noqa: F401
 from tests.replay.scenes import SCENES
 
 
@@ -17,3 +17,9 @@ def test_every_answered_change_is_applied_once_or_saved_aside(seed, tmp_path, ex
     expected_logs("")
     reach = storm.run(seed, tmp_path)
     assert reach["entries"] or seed != 1, "the usual seed has replayed nothing"
+
+
+@pytest.mark.seeds(1, weight=5)
+def test_mounts_that_fill_a_cluster_get_only_enospc(seed, tmp_path, expected_logs):
+    expected_logs("")
+    assert filling.run(seed, tmp_path, turns=2) == 2 * len(filling.MOUNTS)

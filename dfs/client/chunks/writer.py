@@ -660,7 +660,11 @@ class ChunkWriter:
                 log.debug("chunk %x is not resynced: %s", location.handle, failure.message)
 
     def _gave_up(self, location: ChunkLocation, last: Failure, request: _Request) -> Failure:
-        """Return the request's error. A stale version after a disk error is only its effect."""
+        """Return the request's error. A stale version after a disk error is only its effect.
+
+        If it has spent a part of its time waiting for space, that is the cause: accepted data is
+        then tried again.
+        """
         cause = last
         if last.code is Code.STALE_VERSION and request.disk_error is not None:
             cause = request.disk_error
@@ -668,8 +672,9 @@ class ChunkWriter:
             f"inode {self._locations.inode}: chunk {location.index} could not be written for"
             f" {self._shared.limits.retry_for_s:.0f} s: {cause.message}"
         )
-        reason = errno.ENOSPC if cause.errno == errno.ENOSPC else errno.EIO
-        return Failure(last.code, text, errno=reason)
+        if cause.errno == errno.ENOSPC or request.full_since < math.inf:
+            return Failure(Code.DISK, text, errno=errno.ENOSPC)
+        return Failure(last.code, text, errno=errno.EIO)
 
 
 def _lacks_token(location: ChunkLocation, request: _Request) -> bool:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import TypeVar
 
@@ -449,11 +450,11 @@ class ChangingFile(KnownFile):
             return beside
         if operation.size_bytes is None:
             return await self._set_attributes(operation)
-        if not operation.size_bytes and not operation.grow_only:
-            self._writes.drop_stuck()
-        # Not while the file moves to chunks, nor between an append's look at the end and its data.
-        async with self._appending, self._writing_small:
-            return await self._set_attributes(operation)
+        empties = not (operation.size_bytes or operation.grow_only)
+        with self._writes.space.removal() if empties else nullcontext():
+            # Not during a move to chunks, nor between an append's look at the end and its data.
+            async with self._appending, self._writing_small:
+                return await self._set_attributes(operation)
 
     async def _set_attributes(self, operation: SetAttributes) -> Attributes:
         async with self._writes.paused():

@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+
+import trio
 
 from dfs.client.chunks.packet import Packet
 from dfs.client.file.dirty import UNKNOWN_WRITE, DirtyBuffer
 from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
+from dfs.rpc.calls import copy_of
 
 AGAIN_S = 1.0  # between two attempts of data that waits for space
 
@@ -22,10 +26,22 @@ AGAIN_S = 1.0  # between two attempts of data that waits for space
 class FileSpace:
     """The lack of space, as one open file meets it."""
 
-    __slots__ = ("_dirty", "_shared", "accepted", "is_refusable", "refusal", "stuck", "undecided")
+    __slots__ = (
+        "_dirty",
+        "_removals",
+        "_shared",
+        "_waiters",
+        "accepted",
+        "is_refusable",
+        "refusal",
+        "stuck",
+        "undecided",
+    )
 
     def __init__(self, shared: Shared, dirty: DirtyBuffer) -> None:
         self._shared, self._dirty = shared, dirty
+        self._removals = 0  # calls in progress that remove or empty the file
+        self._waiters: dict[trio.CancelScope, Failure | None] = {}  # see `until_refused`
         self.accepted = 0  # number of the newest accepted write
         self.is_refusable = False  # whether the writes that are put now are not accepted yet
         self.refusal: Failure | None = None  # the latest
@@ -57,20 +73,48 @@ class FileSpace:
         finally:
             self.is_refusable, self.undecided = False, UNKNOWN_WRITE
 
-    def is_stuck_after(self, earlier: Failure | None) -> bool:
-        """Whether data waits, and has been refused again since that was the latest refusal."""
-        return bool(self.stuck) and self.refusal is not earlier
+    @contextmanager
+    def until_refused(self) -> Iterator[None]:
+        """The body waits for the file's data, but ends with the next refusal of accepted data.
+
+        The kernel keeps files and directories locked during most calls. If these waited for space,
+        nobody could remove anything there.
+        """
+        with trio.CancelScope() as scope:
+            self._waiters[scope] = None
+            try:
+                yield
+            finally:
+                refusal = self._waiters.pop(scope)
+        if refusal is not None and scope.cancelled_caught:
+            raise copy_of(refusal)
+
+    @contextmanager
+    def removal(self) -> Iterator[None]:
+        """The body removes or empties the file, and may have to wait for its data.
+
+        So data that lacks space is dropped, even if it is refused only meanwhile. A call that
+        fails without waiting drops nothing.
+        """
+        self._removals += 1
+        try:
+            yield
+            self._drop_if_unwanted()
+        finally:
+            self._removals -= 1
+
+    def _drop_if_unwanted(self) -> None:
+        if self._removals and self.stuck:
+            self.accepted = 0
+            self._shared.dirty_budget.give_back(self._dirty.discard_unsent())
 
     async def write(
-        self,
-        write: Callable[..., Awaitable[ChunkLocation]],
-        message: list[Packet],
-        on_stuck: Callable[[], None],
+        self, write: Callable[..., Awaitable[ChunkLocation]], message: list[Packet]
     ) -> ChunkLocation:
         """Write the message. If it has accepted data, repeat that until there is space."""
         answer = await self._try(write, message)
         if isinstance(answer, Failure):
-            answer = await self._wait(write, message, answer, on_stuck)
+            answer = await self._wait(write, message, answer)
         return answer
 
     async def _try(
@@ -97,19 +141,21 @@ class FileSpace:
         write: Callable[..., Awaitable[ChunkLocation]],
         message: list[Packet],
         answer: ChunkLocation | Failure,
-        on_stuck: Callable[[], None],
     ) -> ChunkLocation:
         shared, oldest = self._shared, min(packet.oldest for packet in message)
         self.stuck += 1
         try:
             with shared.credit.stuck():
                 while isinstance(answer, Failure):
+                    self._drop_if_unwanted()
                     if oldest > self.accepted:
                         raise answer
-                    on_stuck()
+                    for scope in self._waiters:
+                        self._waiters[scope] = answer
+                        scope.cancel()
                     shared.stalls.failed(self, answer, ("space",))
                     await shared.env.clock.sleep(AGAIN_S)
-                    if oldest <= self.accepted:
+                    if oldest <= self.accepted and not self._removals:
                         answer = await self._try(write, message)
                 return answer
         finally:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import math
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, AsyncExitStack
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from functools import partial
 from typing import Protocol, Self
 
@@ -323,10 +323,14 @@ class FileState(ChangingFile):
         """As `sync`, but only what was written here."""
         await self._writes.sync()
 
-    def drop_stuck(self) -> None:
-        """The file is about to lose its last name. Data that waits for space would hold that up."""
-        if not any(handle.writes for handle in self.open_handles):
-            self._writes.drop_stuck()
+    def until_refused(self) -> AbstractContextManager[None]:
+        """See `FileSpace.until_refused`."""
+        return self._writes.space.until_refused()
+
+    def removal(self) -> AbstractContextManager[None]:
+        """The body takes the file's last name. See `FileSpace.removal`."""
+        has_writers = any(handle.writes for handle in self.open_handles)
+        return nullcontext() if has_writers else self._writes.space.removal()
 
     def send_all(self) -> None:
         self._writes.send_all()

@@ -77,8 +77,8 @@ class WriteBack:
         self._unsynced, self._errors = history.unsynced, history.errors
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
-        self._space = FileSpace(shared, self._dirty)
-        self._uncommitted = Uncommitted(self._space.oldest_open)
+        self.space = FileSpace(shared, self._dirty)
+        self._uncommitted = Uncommitted(self.space.oldest_open)
         self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
         self._committing_end: int | None = None  # of the file with the commit in progress, if any
@@ -185,8 +185,8 @@ class WriteBack:
             self._end = max(self._end, start + len(data))
             self._written_bytes += len(data)
         self.mtime_ns = self.written_ns = written_ns
-        if not self._space.is_refusable:
-            self._space.accepted = self._dirty.writes
+        if not self.space.is_refusable:
+            self.space.accepted = self._dirty.writes
         if 2 * budget.taken_bytes > budget.limit_bytes and not self._is_bound_for_batch():
             self._dirty.make_all_due()
         self._pump()
@@ -212,9 +212,8 @@ class WriteBack:
 
     async def until_stored(self) -> None:
         """Return when all data is on its replicas, or has failed. Raises while it lacks space."""
-        await self._drain(unless_stuck=True)
-        if self._space.stuck and self._space.refusal is not None:
-            raise copy_of(self._space.refusal)
+        with self.space.until_refused():
+            await self._drain()
 
     async def write_through(self, put: Callable[[], Awaitable[None]], write: Write) -> None:
         """Have `put` put the write, and wait for the replicas (J16). Raises ENOSPC and EDQUOT.
@@ -224,20 +223,14 @@ class WriteBack:
         if self._moving is not None:  # a refusal would undo the move, and the writes since
             await self._commit()
         old_end = max(self.end, self._locations.committed_bytes)
-        await self._space.try_refusable(self._dirty.writes + 1, put, self._drain)
-        if self._space.refusal is not None and not self._abandoned:
+        await self.space.try_refusable(self._dirty.writes + 1, put, self._drain)
+        if self.space.refusal is not None and not self._abandoned:
             self._end = min(self._end, old_end)
             self._uncommitted.truncate(old_end)
             if write in self._journaled and self.session.journal is not None:
                 self._journaled.remove(write)
                 self.session.journal.drop(write)
-            raise copy_of(self._space.refusal)
-
-    def drop_stuck(self) -> None:
-        """The file is about to be removed or emptied. Drop the data that waits for space."""
-        if self._space.stuck:
-            self._space.accepted = 0
-            self._shared.dirty_budget.give_back(self._dirty.discard_unsent())
+            raise copy_of(self.space.refusal)
 
     def _is_bound_for_batch(self) -> bool:
         """If so, sending a part of the file early would cost its disks more than all of it."""
@@ -333,9 +326,11 @@ class WriteBack:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
-        """Hold back writers during the body, in which nothing is dirty or in flight."""
+        """Hold back writers during the body, in which nothing is dirty. Raises ENOSPC, EDQUOT."""
         try:
             async with self._pausing:
+                if self._dirty:
+                    await self.until_stored()
                 await self.flush()
                 yield
         finally:
@@ -457,12 +452,10 @@ class WriteBack:
         write = self._write_with_end if message[0].note else self._writer.write
         try:
             location = await self._write_in_batch(message[0]) if self._is_batched else None
-            location = location or await self._space.write(
-                write, message, self._progress.notify_all
-            )
+            location = location or await self.space.write(write, message)
         except Failure as failure:
             self._dirty.finished(message)
-            self._failed(failure, is_refusal=self._space.is_lacking(failure))
+            self._failed(failure, is_refusal=self.space.is_lacking(failure))
         else:
             self._dirty.finished(message)
             self._acknowledge(message, location)
@@ -558,14 +551,14 @@ class WriteBack:
         self._end = max(self._dirty.end(), self._uncommitted.end(), self._committing_end or 0)
         self._on_lost()
 
-    async def _drain(self, *, unless_stuck: bool = False) -> None:
+    async def _drain(self) -> None:
         """Return when everything written before is on its replicas, or has failed."""
-        mark, space, old = self._dirty.writes, self._space, self._space.refusal
+        mark = self._dirty.writes
         self._may_batch = False
         if self._is_batched:
             self._shared.write_batches.send_now()
         self.send_all()
-        while self._dirty.oldest() <= mark and not (unless_stuck and space.is_stuck_after(old)):
+        while self._dirty.oldest() <= mark:
             await self._progress.wait()
 
     async def _sync_chunk(self, index: int) -> None:
@@ -691,7 +684,7 @@ class WriteBack:
         `open_ended`: from then on its size is deferred, if that is possible.
         """
         async with self.committing:
-            below = self._space.oldest_open()
+            below = self.space.oldest_open()
             end = self._uncommitted.take(0 if self._locations.has_news else self._time_committed)
             if end is None:
                 self._cover(below)
@@ -702,8 +695,8 @@ class WriteBack:
             try:
                 if not await self._has_moved():
                     self._committing_end = 0
-                    last = self._space.refusal or self._errors.newest()  # this is lost as well
-                    self._failed(last, is_refusal=last is self._space.refusal)
+                    last = self.space.refusal or self._errors.newest()  # this is lost as well
+                    self._failed(last, is_refusal=last is self.space.refusal)
                     return
                 if self._abandoned:
                     return

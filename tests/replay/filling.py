@@ -1,0 +1,111 @@
+"""Four simulated mounts fill a small cluster again and again, while its processes stall.
+
+A writer gets no error but ENOSPC, and without stalls it gets that in time. A file that was closed
+without an error is whole, and can be removed.
+"""
+
+import errno
+import random
+from functools import partial
+
+import trio
+
+from dfs.config import ChunkserverLimits
+from dfs.errors import Failure
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Unlink
+from dfs.messages.trash import SetKeep
+from fuse.errors import errno_of
+from tests.replay import rig
+from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.run import innermost
+from tests.simulation.world import World
+
+MOUNTS = [f"mount-{number}" for number in range(4)]
+SPACE_BYTES = 3 << 20
+SIZES = (20_000, 100_000, 700_000)
+REFUSED_WITHIN_S = 30.0
+
+
+class Filling:
+    def __init__(self, world, directory, seed, turns):
+        self.world, self.seed, self.turns = world, seed, turns
+        self.chance = random.Random(f"filling/{seed}")
+        self.cluster = SimCluster(world, directory, knobs=Knobs(), masters=1)
+        self.stall_s = self.chance.choice((0.0, 0.5, 3.0, 9.0))
+        self.refusals = 0
+
+    async def main(self):
+        cluster = self.cluster
+        await cluster.start()
+        await cluster.until_leader()
+        for name in cluster.storing:
+            self.world.disk(name).capacity_bytes = ChunkserverLimits().reserve_bytes + SPACE_BYTES
+        async with cluster.client("admin") as admin, trio.open_nursery() as nursery:
+            await cluster.until_registered(admin, 3)
+            await self.world.clock.sleep(5.0)  # until the leader knows how small the disks are
+            self.folders = [await rig.folder(admin, 1, name) for name in (b"unkept", b"kept")]
+            await admin.cluster_call(SetKeep(self.folders[0], 0, ROOT))
+            self.filled = [[trio.Event() for _ in MOUNTS] for _ in range(self.turns)]
+            for number, name in enumerate(MOUNTS):
+                self.world.spawn(name, partial(self.work, number))
+            nursery.start_soon(self.stall)
+            for event in self.filled[-1]:
+                await event.wait()
+            nursery.cancel_scope.cancel()
+
+    async def stall(self):
+        """As on a host with too few processors."""
+        names = [*MOUNTS, *self.cluster.running, *self.cluster.storing]
+        while self.stall_s:
+            await self.world.clock.sleep(self.chance.expovariate(1 / self.stall_s))
+            self.world.pause(name := self.chance.choice(names))
+            await self.world.clock.sleep(self.chance.uniform(0, self.stall_s))
+            self.world.resume(name)
+
+    async def work(self, number, env):
+        chance = random.Random(f"{self.seed}/{number}")
+        async with rig.mounted(env, self.cluster.client_config()) as client:
+            for turn, filled in enumerate(self.filled):
+                folder = await rig.folder(client, self.folders[turn % 2], b"%d-%d" % (turn, number))
+                stored = await self.store_until_refused(client, folder, chance)
+                for inode, data in stored.items():
+                    assert await rig.contents(client, inode) == data
+                filled[number].set()
+                for event in filled:
+                    await event.wait()
+                for name in await rig.listing(client, folder):
+                    await client.perform(Unlink(folder, name, ROOT))
+            await trio.sleep_forever()
+
+    async def store_until_refused(self, client, folder, chance):
+        stored, clock = {}, self.world.clock
+        while True:
+            data, step = chance.randbytes(chance.choice(SIZES)), chance.choice((10_240, 1 << 20))
+            file = await rig.create(client, folder, b"%d" % len(stored))
+            try:
+                for offset in range(0, len(data), step):
+                    began = clock.monotonic()
+                    await file.write(offset, data[offset : offset + step])
+            except Failure as failure:
+                if errno_of(failure) != errno.ENOSPC:
+                    raise
+                assert self.stall_s or clock.monotonic() - began < REFUSED_WITHIN_S
+                self.refusals += 1
+                return stored
+            finally:
+                await file.leave()
+                await file.close()
+            stored[file.inode] = data
+            await clock.sleep(chance.uniform(0.01, 0.1))
+
+
+def run(seed, directory, turns):
+    """Return how many writes were refused. Raises the first violation."""
+    world = World(seed)
+    filling = Filling(world, directory, seed, turns)
+    try:
+        world.run(filling.main, limit_s=turns * 200.0)
+    except BaseExceptionGroup as group:
+        raise innermost(group) from None
+    return filling.refusals
