@@ -7,7 +7,8 @@ chunks, some at a time. It asks the server again about each that was not reporte
 been made later, and then notes it as missing. A server that does not answer is asked again after a
 time that doubles. Resync and repair deal with missing replicas.
 
-A fresh chunk may have no replicas: no write to it was committed.
+A fresh chunk may have no replicas: no write to it was committed. But a member may have joined after
+the write, so its servers are asked once the chunk is no longer fresh.
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ class ReplicaAudit:
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._resync, self._repair = resync, repair
         self._reports: dict[int, array[int]] = {}  # server -> sorted handles of its replicas
+        self._fresh: dict[tuple[int, int], None] = {}  # (handle, server) that were not reported
         self._wake = trio.Event()
         self._retries = 0
 
@@ -65,10 +67,11 @@ class ReplicaAudit:
             await self._wake.wait()
             self._wake = trio.Event()
             unsure = await self._walk(pool)
+            await self._look_at_written(pool)
             if self._wake.is_set():
                 continue  # the walk has not covered these new reports from its beginning
             self._reports = {s: of for s, of in self._reports.items() if s in unsure}
-            if self._reports:
+            if self._reports or self._fresh:
                 self._retries += 1
                 again_s = backoff.delay_s(self._retries, first_s=AGAIN_S, most_s=AGAIN_MAX_S)
                 await self._env.clock.wait(self._wake, again_s)
@@ -92,16 +95,33 @@ class ReplicaAudit:
     async def _look_at(self, pool: Pool, chunk: Chunk) -> list[int]:
         """Note the chunk's missing replicas. Returns the servers that did not answer."""
         unsure: list[int] = []
-        for server in () if chunk.fresh else chunk.servers:
+        for server in chunk.servers:
             handles = self._reports.get(server)
             if handles is None or _has(handles, chunk.handle):
                 continue
-            missing = await self._is_missing(pool, server, chunk.handle)
-            if missing is None:
+            if chunk.fresh:
+                self._fresh[chunk.handle, server] = None
+            elif not await self._check(pool, server, chunk):
                 unsure.append(server)
-            elif missing:
-                self._note(server, chunk)
         return unsure
+
+    async def _look_at_written(self, pool: Pool) -> None:
+        """Check the replicas of those chunks that were fresh, and are not any more."""
+        for handle, server in list(self._fresh):
+            chunk = queries.readable_chunk(self._tables, handle)
+            if (
+                chunk is None
+                or server not in chunk.servers
+                or (not chunk.fresh and await self._check(pool, server, chunk))
+            ):
+                del self._fresh[handle, server]
+
+    async def _check(self, pool: Pool, server: int, chunk: Chunk) -> bool:
+        """Note the replica if it is missing. False: the server does not answer."""
+        missing = await self._is_missing(pool, server, chunk.handle)
+        if missing:
+            self._note(server, chunk)
+        return missing is not None
 
     async def _is_missing(self, pool: Pool, server: int, handle: int) -> bool | None:
         """Whether the server has no replica; None if it does not answer."""

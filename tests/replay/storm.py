@@ -41,6 +41,7 @@ SECONDS = 30.0
 PAUSE_S = 1.0  # between two bursts of a program's steps
 ENDS_WITHIN_S = 200.0  # after the last fault has begun
 REPLAY_S = 20.0  # for which a mount may hold its programs while no fault is in its way
+AUDIT_S = 90.0  # within which the leader finds a missing replica of a chunk that was fresh
 AWAY_S = (2.0, 6.0, 6.0, 8.0, 8.0, 14.0, 14.0, 70.0)
 LAZY = {"gather_s": 8.0, "write_behind_s": 8.0}  # so that journals are long
 SHARED = (programs.Log, programs.Copies, programs.Register, programs.Saves, programs.Guarded)
@@ -163,12 +164,18 @@ class Storm:
             await program.check(self.admin, placed, rescued)
         await self.cluster.until_agreed()
         self.cluster.check_invariants()
+        wrong = await self.faults_of_fsck()
+        if wrong and all(text.endswith("is missing") for text in wrong):
+            await self.world.clock.sleep(AUDIT_S)
+            wrong = await self.faults_of_fsck()
+        assert not wrong, f"fsck: {wrong}"
+
+    async def faults_of_fsck(self):
         async with self.cluster.client("checker") as checker:
             findings = (await self.cluster.fsck(checker)).findings
         faults = (one for one in findings if Severity(one.severity) != Severity.NOTE)
         # Abandoned chunks are collected later, and missing replicas are repaired later.
-        wrong = [one.text for one in faults if not re.search("no part of any|are wanted", one.text)]
-        assert not wrong, f"fsck: {wrong}"
+        return [one.text for one in faults if not re.search("no part of any|are wanted", one.text)]
 
     # -- faults
 

@@ -23,15 +23,16 @@ from dfs.messages.cluster import (
     RepairClass,
     SetServerMode,
 )
-from dfs.messages.common import Done
+from dfs.messages.common import ROOT, Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
+from dfs.messages.operations import CommitWrite
 from dfs.namespace.records import key
 from dfs.upgrade.levels import Release
 from master.state.queries import chunk_by_handle
 from master.state.records import Packing
 from master.tables import CHUNKS
 from tests.conftest import ExpectedLogs
-from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of
+from tests.master.chunks.fake_servers import FakeCluster, FakeReplica, FakeWriter, servers_of
 from tests.simulation.world import World
 from tests.support.fake_repair import (
     DRAINING,
@@ -479,6 +480,24 @@ def test_a_fresh_chunk_may_lack_replicas_and_one_made_since_is_not_lost(tmp_path
         await cluster.world.clock.sleep(30)
         assert fetches(cluster) == []
         assert all(len(servers_of(c)) == 3 for c in await writer.chunks())
+
+    simulate(tmp_path, scenario, "aaa")
+
+
+def test_a_replica_that_a_fresh_chunk_lacks_is_made_once_its_write_is_committed(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("has lost its replica of chunk")
+
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,) = await writer.make(written=False)
+        for server in (1, 3):
+            cluster.servers[server].replicas[chunk.handle] = FakeReplica(1, "data")
+        cluster.kill(2)
+        await cluster.back(2)
+        await cluster.world.clock.sleep(30)
+        await writer.client.perform(CommitWrite(writer.inode, 1, ROOT, written=(0, chunk.handle)))
+        await cluster.until(lambda: chunk.handle in cluster.servers[2].replicas)
 
     simulate(tmp_path, scenario, "aaa")
 
