@@ -7,5 +7,3 @@
   here. `masters` stores where the masters are. `epochs` detects restored copies of a disk.
 - `disk` stores replicas, `resync` makes those of a chunk equal, and `scrub` verifies them.
 """
-
-import dfs  # noqa: F401  (installs `dfs.aliases`)

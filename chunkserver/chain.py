@@ -20,8 +20,9 @@ from collections import deque
 import trio
 from msgspec.structs import replace
 
+from chunkserver.disk.changes import Part
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import ENTRY_BYTES, block_count
-from chunkserver.disk.store import Part, ReplicaEntry
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import (

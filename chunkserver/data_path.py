@@ -24,11 +24,13 @@ from chunkserver.chain import ChainRequest
 from chunkserver.chain_waits import WaitingRequests
 from chunkserver.disk._synced_writes import fits_one_trip, write_and_sync
 from chunkserver.disk.background_sync import Streams
+from chunkserver.disk.changes import Part
 from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.deferred_size import End
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Part, ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from chunkserver.fence import Fence
 from chunkserver.new_replicas import NewReplicas
 from dfs._recent import Recent

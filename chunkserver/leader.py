@@ -24,8 +24,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from chunkserver._heartbeats import Board as Board
-from chunkserver._heartbeats import Heartbeats as Heartbeats
+from chunkserver._heartbeats import Board, Heartbeats
 from chunkserver.disk.entries import TOGETHER
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.store import Store

@@ -12,8 +12,9 @@ from collections.abc import Awaitable
 
 from chunkserver import chain
 from chunkserver.disk.encryption import replica_key
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import DATA_OFFSET, TABLE_OFFSET
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FindReplica, LoadBlocks, ReplicaFile
 from dfs.messages.common import Done

@@ -25,10 +25,11 @@ import trio
 from chunkserver import chain
 from chunkserver._next_links import NextLinks
 from chunkserver.disk._group_commit import GroupCommit, NewReplica
+from chunkserver.disk.changes import Part
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import new_header
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import Part, Store
+from chunkserver.disk.store import Store
 from chunkserver.fence import Fence
 from dfs.chunk.checksums import verify
 from dfs.config import ChunkserverLimits, Rpc

@@ -11,7 +11,7 @@ imports them. The library is imported at its first use.
 
 from importlib import import_module
 
-from dfs import aliases
+from dfs import fuse_finder
 
 __version__ = "0.21.0"
 
@@ -36,4 +36,4 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *_LAZY, "aio"})
 
 
-aliases.install()
+fuse_finder.install()

@@ -11,8 +11,6 @@ Everything uses `dfs.client` through `backend`. What programs can count on is in
 import contextlib
 from typing import TYPE_CHECKING
 
-import dfs  # noqa: F401  (installs `dfs.aliases`)
-
 # This must be imported before pyfuse3. If it is missing, `calls` reports that when it is needed.
 with contextlib.suppress(ImportError):
     import fuse._calls  # noqa: F401

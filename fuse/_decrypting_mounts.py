@@ -12,10 +12,10 @@ import errno
 import stat
 
 from dfs.crypt._marked_folders import is_encrypted
-from dfs.crypt.marks import looks_encrypted
 from dfs.errors import ignoring
 from dfs.messages.common import ROOT
 from dfs.namespace import acls
+from dfs.namespace.encrypted_names import looks_encrypted
 from fuse.backend import Backend
 
 _REDUCED = stat.S_IWUSR | stat.S_IRGRP  # and not S_IWGRP

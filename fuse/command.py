@@ -27,8 +27,6 @@ from dfs.daemon import hangups
 from dfs.errors import Failure
 from fuse import mountpoints
 from fuse.unmounting import EXIT_FAILED, dfs_at, fail
-from fuse.unmounting import sync as sync
-from fuse.unmounting import umount as umount
 
 if TYPE_CHECKING:
     from dfs.config import Client
@@ -142,9 +140,9 @@ def mount(
 
 def _load(config_path: str | None, **instead: str | None) -> Reloading[Client]:
     """The configuration file, with options of the command line in place of its values."""
-    from dfs.cli.target import default_config
     from dfs.config import Client, check_address, load
     from dfs.daemon.reloading import Reloading
+    from dfs.library.location import default_config
 
     try:
         if instead.get("metrics_listen"):

@@ -1,8 +1,8 @@
 """Lets programs use fusepy, whose module `fuse.py` has the name of this package.
 
 Python finds only one of the two. If that is this package, it passes fusepy's names on. fusepy is
-loaded when the first of them is asked for, so dfs itself never loads it. `dfs.aliases` makes sure
-that dfs finds this package.
+loaded when the first of them is asked for, so dfs itself never loads it. `dfs.fuse_finder` makes
+sure that dfs finds this package.
 """
 
 from __future__ import annotations

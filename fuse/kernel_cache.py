@@ -46,7 +46,6 @@ from fuse._coherence.files import CachedFile, CachedFiles
 from fuse._coherence.notices import Notices, Sender
 from fuse._coherence.threads import NoticeThreads
 from fuse._coherence.write_calls import UNKNOWN
-from fuse._contested import CONTESTED_S as CONTESTED_S
 from fuse._contested import Contested
 from fuse.backend import Backend
 from fuse.entries import entry_of
@@ -58,7 +57,6 @@ from fuse.syscall_restarts import Attempt, Restarts
 
 MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
 MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is invalidated
-WRITTEN_BACK_S = 10.0  # not used any more
 IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
 AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still in flight
 EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay noted
@@ -80,7 +78,6 @@ class KernelCache:
         self._clock, self._config, self._backend, self._kernel = env.clock, config, backend, kernel
         self.names = Invalidation(env, config.invalidation_queue, kernel)
         self.pages = Invalidation(env, config.invalidation_queue, kernel)  # now only attributes
-        self.asks = Invalidation(env, config.invalidation_queue, kernel)  # not used any more
         self.files = CachedFiles(Notices(env.clock, sender or NoticeThreads(kernel)))
         self._known_sizes = self.files.sizes
         # directory -> name -> when it expires (monotonic)
@@ -107,7 +104,7 @@ class KernelCache:
         self._were: dict[int, Attributes] = {}  # directory -> its attributes in the last answer
         self.generations = Generations()
         self.links_before_removal: dict[int, list[int]] = {}  # see `fuse._name_races`
-        self.sizes = Sizes(env.clock, backend, self.pages, self.asks, self.files)
+        self.sizes = Sizes(env.clock, backend, self.files)
         self.restarts = Restarts(
             env.clock,
             self._at,

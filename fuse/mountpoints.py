@@ -222,26 +222,6 @@ def look_at(mountpoint: str) -> None:
     os.statvfs(mountpoint)
 
 
-def look_at_inode(mountpoint: str, number: int) -> None:
-    """Have the kernel ask for an inode's attributes, whatever its name.
-
-    Raises OSError: EPERM for users other than root, ESTALE if the kernel does not know the inode.
-    """
-    libc = ctypes.CDLL(None, use_errno=True)
-    directory = os.open(mountpoint, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        handle = FILE_HANDLE.pack(12, INODE_AND_GENERATION, number >> 32, number & 0xFFFFFFFF, 0)
-        descriptor = libc.open_by_handle_at(directory, handle, os.O_PATH)
-        if descriptor < 0:
-            raise OSError(ctypes.get_errno(), "open_by_handle_at", mountpoint)
-        try:
-            os.fstat(descriptor)
-        finally:
-            os.close(descriptor)
-    finally:
-        os.close(directory)
-
-
 def sync_file_system(mountpoint: str) -> None:
     """Have the kernel write all its dirty pages of the mount, as far as it can. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)

@@ -62,7 +62,6 @@ from fuse._coherence.pages import Pages
 from fuse._creation import create_or_none
 from fuse._decrypting_mounts import before_umask
 from fuse._name_races import NameRaces
-from fuse._refused_attributes import SET_ID_BITS as SET_ID_BITS
 from fuse._refused_attributes import as_the_kernel_checked
 from fuse.backend import Backend, BackendFile, abandon
 from fuse.calls import (
@@ -82,6 +81,7 @@ from fuse.handles import Handle, Handles
 from fuse.kernel_cache import KernelCache
 from fuse.killed_callers import Waiting, killable
 from fuse.locks import MountLocks
+from fuse.mountpoints import SYNC_NAME
 from fuse.own_keys import OwnKeys
 from fuse.past import Past, original
 from fuse.removals import Removals
@@ -91,7 +91,7 @@ from fuse.sizes import Change
 from fuse.space import MountSpace
 from fuse.task_dump import describe_tasks
 from fuse.writes import Writes
-from fuse.xattrs import CAPABILITY, SYNC_NAME, Xattrs
+from fuse.xattrs import CAPABILITY, Xattrs
 
 log = logging.getLogger(__name__)
 
@@ -131,7 +131,7 @@ class Operations(pyfuse3.Operations):
         self._xattrs = Xattrs(backend, self.root, about, without, kernel_cache.note_acl)
         self._handles = Handles(self._last_writer_left)
         self._files = kernel_cache.files
-        self._pages = Pages(self._handles, kernel_cache.pages, files=self._files)
+        self._pages = Pages(self._handles, self._files)
         self.handles, self.pages = self._handles, self._pages  # for lanes
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends

@@ -30,35 +30,24 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.sizes import NewSize
 from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Clock
-from fuse._coherence.files import CachedFile, CachedFiles, files_for
+from fuse._coherence.files import CachedFile, CachedFiles
 from fuse._coherence.leases import lease_of
 from fuse._coherence.write_calls import UNKNOWN
 from fuse.backend import Backend, BackendFile
-from fuse.invalidation import Invalidation
 
 log = logging.getLogger(__name__)
 
 Change = Callable[[], Awaitable[Attributes]]
 IDLE_S = 0.8  # until a size is fetched again that could not be
-BUSY_S = 0.1  # not used any more
 
 
 class Sizes:
-    """The sizes that one mount's kernel knows. `pages` and `asks` count only without `files`."""
+    """The sizes that one mount's kernel knows."""
 
-    def __init__(
-        self,
-        clock: Clock,
-        backend: Backend,
-        pages: Invalidation,
-        asks: Invalidation,
-        files: CachedFiles | None = None,
-    ) -> None:
-        self._clock, self._backend = clock, backend
-        self._files = files or files_for(pages)
+    def __init__(self, clock: Clock, backend: Backend, files: CachedFiles) -> None:
+        self._clock, self._backend, self._files = clock, backend, files
         self._known = self._files.sizes
         self.sent = self._known.sent
-        self.reads = 0  # not used any more
         self._writes = Counter[int]()  # inode -> requests in progress
         # Whether programs can do nothing with the file but append to it.
         self.only_appends: Callable[[int], bool] = lambda _: False
@@ -229,10 +218,6 @@ class Sizes:
             return self._backend.known_attributes(inode) or replace(found, size_bytes=size_bytes)
         finally:
             self._setting.pop(inode, None)
-
-    async def until_done(self, done: trio.Event) -> None:
-        """Wait a moment for the event. Not used any more."""
-        await self._clock.wait(done, IDLE_S)
 
     def doubt(self, inodes: Iterable[int]) -> None:
         """Announcements about these open files may have been missed: fetch their sizes."""

@@ -34,7 +34,6 @@ from fuse.backend import Backend
 from fuse.callers import caller_of, groups_may_help, permitted_caller_of
 from fuse.errors import refusal
 from fuse.mountpoints import MOUNT_NAME
-from fuse.mountpoints import SYNC_NAME as SYNC_NAME
 from fuse.root import Root
 
 CAPABILITY = b"security.capability"

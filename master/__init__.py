@@ -6,5 +6,3 @@ clients and end their sessions (`clients`), grant leases and locks (`leases`, `l
 and their replicas (`chunks`), and serve operators (`operators`, `check`, `backup`). `history` has
 snapshots, the trash and the feed of changes. `server` combines the parts of one master.
 """
-
-import dfs  # noqa: F401  (installs `dfs.aliases`)

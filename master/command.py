@@ -136,13 +136,6 @@ def compact(target: Target) -> int:
     return _ask(target, CreateSnapshot(), "log shortened")
 
 
-@master.command(hidden=True)
-@each_shard_options
-def snapshot(target: Target) -> int:
-    """The earlier name of `dfs master compact`. For snapshots of files see `dfs snapshot`."""
-    return _ask(target, CreateSnapshot(), "snapshot written")
-
-
 @master.command()
 @click.option("--config", "config_path", required=True, help="This master's TOML file.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")

@@ -24,6 +24,7 @@ from dfs.messages.metadata import Submit, SubmitDone
 from dfs.messages.search import SearchStatus
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
+from dfs.namespace.tables import Tables
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
 from dfs.rpc.key_report import key_handlers
 from dfs.rpc.load_report import load_handlers
@@ -44,7 +45,6 @@ from master.operators import Operators
 from master.raft import RaftNode
 from master.shared import Shared
 from master.state import StateMachine
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 

@@ -8,6 +8,7 @@ import trio
 
 from dfs.config import Master, MasterLimits
 from dfs.errors import Failure
+from dfs.namespace.tables import Tables
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
 from master.meter import MasterMeter
@@ -15,7 +16,6 @@ from master.raft import RaftNode
 from master.state import clock_jumps
 from master.state.recovery import recovering
 from master.store import Store
-from master.tables import Tables
 
 
 @dataclass(frozen=True, slots=True)

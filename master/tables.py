@@ -14,7 +14,6 @@ from dfs.namespace.tables import INODES as INODES
 from dfs.namespace.tables import ROW_TABLES
 from dfs.namespace.tables import SYMLINKS as SYMLINKS
 from dfs.namespace.tables import XATTRS as XATTRS
-from dfs.namespace.tables import Tables as Tables
 
 CHUNKS = "chunks"
 REPLICA_SETS = "replica_sets"

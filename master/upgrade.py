@@ -22,6 +22,7 @@ from typing import Any
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession
+from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
 from dfs.upgrade.levels import AT_REST, HARDWARE, HIGHEST, LEVELS, SPEED, Release, refusal
@@ -34,7 +35,6 @@ from master.state import founding, queries
 from master.state.commands import CommandBatch, RaiseLevel
 from master.state.level import level_of
 from master.state.snapshots import NEW_NS
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 

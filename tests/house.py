@@ -16,8 +16,6 @@ from dataclasses import dataclass, field
 from functools import cache, cached_property
 from pathlib import Path
 
-from dfs.aliases import present_name
-
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("dfs", "master", "chunkserver", "fuse")
 FUNCTION_LINES = 70
@@ -37,7 +35,6 @@ LAYERS = {
     "files": ("client",),
     "admin": ("client",),
     "mirror": ("client",),
-    "retired": ("client", "files"),
     "audit": ("client", "files"),
     "_rewind": ("client", "files", "audit", "crypt"),
     "gateway.workers": (),
@@ -234,7 +231,7 @@ _MUTATORS = frozenset(
 )
 _LOG_METHODS = frozenset({"debug", "info", "warning", "error", "exception", "critical", "log"})
 _IMPORTS = (ast.Import, ast.ImportFrom)
-_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
 @dataclass(frozen=True)
@@ -371,14 +368,6 @@ def master_layer(name: str) -> str:
     return layer
 
 
-def old_names(module: Module) -> Iterator[Violation]:
-    """The aliases are for other people's programs."""
-    for node in module.nodes(*_IMPORTS):
-        for name in _imported_names(node):
-            if present_name(name) != name:
-                yield module.at(node, f"{name} is {present_name(name)} now")
-
-
 def import_cycles(modules: Iterable[Module]) -> list[list[str]]:
     """The groups of more than `CYCLE_MODULES` that import each other, for types alone, too."""
     imports = {
@@ -421,7 +410,7 @@ def _imported(node: ast.AST) -> list[str]:
 
 
 def function_length(module: Module) -> Iterator[Violation]:
-    for node in module.nodes(*_FUNCTIONS):
+    for node in module.nodes(*FUNCTIONS):
         lines = (node.end_lineno or node.lineno) - node.lineno + 1
         if lines > FUNCTION_LINES:
             yield module.at(node, f"{node.name} has {lines} lines, over {FUNCTION_LINES}")
@@ -500,7 +489,7 @@ def mutable_globals(module: Module) -> Iterator[Violation]:
     mutated = map(_mutated, module.nodes(ast.Call, ast.Subscript))
     if not module.nodes(ast.Global) and not any(name in names for name in mutated):
         return
-    for function in module.nodes(*_FUNCTIONS):
+    for function in module.nodes(*FUNCTIONS):
         for node in ast.walk(function):
             if isinstance(node, ast.Global):
                 yield module.at(node, f"{function.name} rebinds the global {', '.join(node.names)}")
@@ -598,7 +587,7 @@ def identity_order(module: Module) -> Iterator[Violation]:
     """`id()` and `hash()` differ from run to run."""
     exempt = [
         node
-        for function in module.nodes(*_FUNCTIONS)
+        for function in module.nodes(*FUNCTIONS)
         if function.name == "__hash__"
         for node in ast.walk(function)
     ]
@@ -628,9 +617,7 @@ def broad_except(module: Module) -> Iterator[Violation]:
 
 def _logging_functions(module: Module) -> list[str]:
     """Functions and methods of this module that log."""
-    return [
-        node.name for node in module.nodes(*_FUNCTIONS) if any(_logs(n) for n in ast.walk(node))
-    ]
+    return [node.name for node in module.nodes(*FUNCTIONS) if any(_logs(n) for n in ast.walk(node))]
 
 
 def _calls(node: ast.AST, names: list[str]) -> bool:
@@ -694,7 +681,6 @@ REPLAY_RULES: tuple[Rule, ...] = (mutable_globals, set_order, identity_order)
 CODE_RULES: tuple[Rule, ...] = (
     import_direction,
     import_layers,
-    old_names,
     function_length,
     module_length,
     module_docstring,

@@ -11,7 +11,6 @@ from dfs import config
 from dfs.config import Chunkserver, Client, Master
 from dfs.config.loader import C
 from dfs.errors import Code, Failure
-from tests.conftest import ExpectedLogs
 
 CLIENT = 'cluster = "c"\nkey_file = "key"\nmasters = ["127.0.0.1:1"]\n'
 MASTER = (
@@ -86,15 +85,9 @@ def test_the_command_line_takes_the_place_of_the_file(tmp_path: Path) -> None:
     assert (loaded.log_format, loaded.metrics_listen) == ("text", "")
 
 
-def test_keys_of_earlier_releases_are_read_and_noted(
-    tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
-) -> None:
-    expected_logs("limits: ")
-    server = load(Chunkserver, CHUNKSERVER + "[limits]\nsettle_after_s = 7\n", tmp_path)
-    assert server.limits.rest_after_s == 7.0
-    assert "limits: settle_after_s is called rest_after_s now" in caplog.text
-    assert load(Master, MASTER + "[limits]\nmax_chunks_per_request = 7\n", tmp_path).id == 1
-    assert "limits: max_chunks_per_request has no effect any more" in caplog.text
+def test_a_key_that_is_gone_is_refused_with_the_remedy(tmp_path: Path) -> None:
+    with pytest.raises(Failure, match="it is called 'rest_after_s' now"):
+        load(Chunkserver, CHUNKSERVER + "[limits]\nsettle_after_s = 7\n", tmp_path)
 
 
 def test_the_directories_of_keys_and_buckets_are_relative_to_the_file(tmp_path: Path) -> None:

@@ -90,7 +90,6 @@ CAUGHT = [
     (house.import_layers, "dfs/gateway/accounts/x.py", "from dfs.gateway import web"),
     (house.import_layers, "dfs/client/x.py", "import dfs.files.user_files"),
     (house.import_layers, "dfs/files/x.py", "from dfs.gateway.common import rights"),
-    (house.old_names, CODE, "from dfs import logs"),
     (house.function_length, CODE, LONG_FUNCTION),
     (house.module_length, CODE, "x = 1\n" * (house.MODULE_LINES + 1)),
     (house.module_length, TEST, "x = 1\n" * (house.MODULE_LINES + 1)),

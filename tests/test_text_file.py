@@ -31,12 +31,13 @@ def test_variables_lose_quotes_and_marks():
     assert locate('"https://a.example"\r', "\ufeffabc\r\n") == expected
 
 
-def test_a_tilde_is_the_home_unless_data_is_under_that_name(tmp_path, monkeypatch):
+def test_a_tilde_is_the_home_and_refused_if_data_is_under_that_name(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "client.toml").write_text('cluster = "c"\nmasters = ["a:1"]\nkey_file = "~/key"')
     assert config.load(config.Client, "~/client.toml").key_file == f"{tmp_path}/key"
     (tmp_path / "~/key").mkdir(parents=True)
-    assert config.load(config.Client, "~/client.toml").key_file == f"{tmp_path}/~/key"
+    with pytest.raises(Failure, match="write the whole path"):
+        config.load(config.Client, "~/client.toml")
 
 
 def test_a_certificate_may_be_utf_16_but_its_key_not_locked(tmp_path):

@@ -21,8 +21,9 @@ import trio
 
 from chunkserver.disk import sectors
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import DATA_OFFSET
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.runtime import Env

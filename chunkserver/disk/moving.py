@@ -38,10 +38,11 @@ from functools import partial
 import trio
 
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from dfs._parallel import for_each
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure

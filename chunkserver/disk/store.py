@@ -34,12 +34,11 @@ from chunkserver.disk._isolation import Isolation
 from chunkserver.disk._read_order import ReadOrder
 from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk._unreadable import note_unreadable
-from chunkserver.disk.changes import Part as Part
+from chunkserver.disk.changes import Part
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
-from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
-from chunkserver.disk.entries import together
+from chunkserver.disk.entries import ReplicaEntry, together
 from chunkserver.disk.format import Header, block_bits, block_count, new_header
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter

@@ -28,7 +28,6 @@ from dfs.config import Chunkserver
 from dfs.errors import KEY_MISSING, Code, Failure
 from dfs.kms.cache import KeyCache
 from dfs.kms.settings import path_in
-from dfs.kms.wrapped import KEY_BYTES as KEY_BYTES
 from dfs.kms.wrapped import WrappedKey, parse_key_file
 from dfs.messages.classes import BucketState, Storage
 from dfs.runtime import Env

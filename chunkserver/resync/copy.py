@@ -12,7 +12,8 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.entries import ReplicaEntry
+from chunkserver.disk.store import Store
 from chunkserver.resync.compare import Table, missing, runs
 from chunkserver.resync.member import ResyncMember
 from chunkserver.resync.peers import Peers

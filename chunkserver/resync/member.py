@@ -18,8 +18,9 @@ from functools import partial
 from chunkserver.chain import check_version
 from chunkserver.disk import format as layout
 from chunkserver.disk.deferred_size import End
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from dfs.chunk.checksums import unpack_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import (

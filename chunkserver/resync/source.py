@@ -18,9 +18,10 @@ from typing import TypeVar
 
 import trio
 
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.store import Store
 from chunkserver.resync.compare import (
     BlockRepair,
     Table,

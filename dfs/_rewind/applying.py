@@ -23,12 +23,13 @@ from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.files.identities import IdentityFinder
 from dfs.files.leftovers import PAGE, Leftovers, session_of
 from dfs.files.trees import Progress
-from dfs.files.user_files import HIDDEN, Files, is_errno, stamp_of
+from dfs.files.user_files import Files, is_errno, stamp_of
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, Unlink
 from dfs.messages.trash import BringBack
 from dfs.namespace._rewinding import can, may_chmod
 from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.namespace.snapshot_inodes import present_of
 

@@ -23,11 +23,12 @@ from dfs.client import Client
 from dfs.crypt import marks
 from dfs.errors import Failure, ignoring, printable
 from dfs.files.leftovers import session_of
-from dfs.files.user_files import HIDDEN, attribute_of, is_errno, listed
+from dfs.files.user_files import attribute_of, is_errno, listed
 from dfs.messages._rewind import CheckGrowth, FindWriters, Writers
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace._rewinding import can
 from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import READ
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of

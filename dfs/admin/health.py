@@ -37,14 +37,8 @@ from dfs.admin import (
     setup_health,
 )
 from dfs.admin.chunkservers import Chunkserver, Disk
-from dfs.admin.findings import STALLED_S, about
-from dfs.admin.findings import Finding as Finding
-from dfs.admin.findings import Health as Health
-from dfs.admin.findings import State as State
+from dfs.admin.findings import STALLED_S, Finding, Health, State, about
 from dfs.admin.formatting import counted, duration, too_few_machines
-from dfs.admin.master_health import AWAITED_MAX as AWAITED_MAX
-from dfs.admin.master_health import CLOCK_OFF_S as CLOCK_OFF_S
-from dfs.admin.master_health import LATE_S as LATE_S
 from dfs.client.masters.direct_queries import Answer, best_view, leader_among
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import ClusterStatus, RepairStatus, ServerMode

@@ -25,8 +25,9 @@ from dfs.audit import records
 from dfs.client import Client
 from dfs.errors import Code, Failure, ignoring
 from dfs.files.replacing import PRIVATE, NewFile
-from dfs.files.user_files import HIDDEN, Files
+from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
+from dfs.namespace.paths import HIDDEN
 
 FOLDER = HIDDEN, b"audit"
 _NAME = re.compile(rb"([0-9]{12})-([0-9a-f]{16})-([0-9]{16})\.jsonl\.gz")

@@ -20,11 +20,11 @@ from dfs import config
 from dfs.admin.formatting import counted, human_bytes
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.files.walk import Visited, walk
+from dfs.cli.files.walk import walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, shown_progress
-from dfs.cli.target import CommandSession, Target, cluster_options, default_config
+from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.client.disk_cache import _health, writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
@@ -32,6 +32,8 @@ from dfs.client.disk_cache.updater import Updater
 from dfs.client.snapshots import has_level
 from dfs.client.tree import naming, require
 from dfs.errors import Code, Failure, first_failure
+from dfs.library.location import default_config
+from dfs.library.trees import Visited
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv

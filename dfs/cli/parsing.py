@@ -12,6 +12,12 @@ from typing import Any
 
 import click
 
+_NEW_NAMES = {
+    ("dfs meta", "snapshots"): "dumps",
+    ("dfs meta dump", "--snapshot"): "--name",
+    ("dfs master", "snapshot"): "compact",
+}
+
 
 class GroupWithDefault(click.Group):
     """A group that runs a certain subcommand if the words name none."""
@@ -25,7 +31,7 @@ class GroupWithDefault(click.Group):
 
 
 def refuse_repeated_options(program: click.Command, name: str, words: Sequence[str]) -> None:
-    """Raises click.UsageError if an option would lose a value. Other mistakes are left to click."""
+    """Raises click.UsageError if an option would lose a value, or a word has been renamed."""
     context, rest = click.Context(program, info_name=name), list(words)
     while True:
         command = context.command
@@ -33,7 +39,8 @@ def refuse_repeated_options(program: click.Command, name: str, words: Sequence[s
             rest = command.completed(rest)
         try:
             values, rest = _all_values(context, rest)
-        except click.UsageError:
+        except click.UsageError as error:
+            _refuse_old_name(context, getattr(error, "option_name", ""))
             return
         for option in filter(_takes_one_value, command.params):
             given = values.get(option.name or "", ())
@@ -43,8 +50,14 @@ def refuse_repeated_options(program: click.Command, name: str, words: Sequence[s
         if not (isinstance(command, click.Group) and rest):
             return
         if (below := command.get_command(context, rest[0])) is None:
+            _refuse_old_name(context, rest[0])
             return
         context = click.Context(below, context, rest.pop(0), **below.context_settings)
+
+
+def _refuse_old_name(context: click.Context, word: str) -> None:
+    if new := _NEW_NAMES.get((context.command_path, word)):
+        raise click.UsageError(f"`{word}` is called `{new}` now.", context)
 
 
 def _takes_one_value(parameter: click.Parameter) -> bool:

@@ -34,8 +34,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.layout import LAST_SHARD
 from dfs.library import location
 from dfs.library.access import Access, acting_user, current_umask
-from dfs.library.location import MACHINE_CONFIG as MACHINE_CONFIG
-from dfs.library.location import default_config as default_config
+from dfs.library.location import default_config
 
 if TYPE_CHECKING:
     from dfs.library.cluster import ClusterBackend

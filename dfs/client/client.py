@@ -404,7 +404,7 @@ class Client(Files):
 
     # -- changes
 
-    async def perform(self, operation: Operation, *, session: Steps | int | None = None) -> Answer:
+    async def perform(self, operation: Operation, *, session: Steps | None = None) -> Answer:
         """Carry out one change, exactly once over failovers. Raises Failure when refused.
 
         A caller that is cancelled does not know whether the change was made. A change that belongs
@@ -418,11 +418,7 @@ class Client(Files):
         if type(operation) is Unlink or type(operation) is RemoveDirectory:
             listed = max(operation.listed, self.shared.listings.shown(operation.parent))
             operation = replace(operation, listed=listed, called_ns=self.shared.leases.now_ns())
-        if isinstance(session, int):  # as older programs name it
-            if session not in (0, self.session):
-                raise expired()
-            session = self.shared.sessions.current if session else None
-        elif isinstance(session, ShardSteps):
+        if isinstance(session, ShardSteps):
             if session.are_lost(self.shard, self.shared.meter):
                 raise expired()
             session = self.shared.sessions.current

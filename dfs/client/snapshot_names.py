@@ -12,7 +12,6 @@ import errno
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Protocol
 
-from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.errors import ignoring, os_failure
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE

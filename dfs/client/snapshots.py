@@ -38,8 +38,6 @@ from dfs.namespace.shared_settings import name_at, schedule_terms
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import LEVELS, REWIND
 
-LOOKS, LOOK_S = 40, 0.25  # unused; older programs import them
-
 
 async def create(
     client: Client, name: bytes = b"", on_step: Callable[[str], None] = lambda _: None

@@ -1,6 +1,6 @@
 """Reads configuration files into the dataclasses of `dfs.config`, and refuses every mistake.
 
-`toml_text` parses the file, `unknown_keys` handles unknown and renamed keys, and `units` converts
+`toml_text` parses the file, `unknown_keys` explains unknown keys, and `units` converts
 values in quotes. This module checks each value against the type of its field. An error is one line
 (`Failure` CONFIG) that names the file, the key, and what would be right.
 """
@@ -108,8 +108,6 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
         table = toml_text.parse(text_file.read(path))
     except ValueError as error:
         raise Failure(Code.CONFIG, f"{path}: not valid TOML: {error}") from None
-    for note in unknown_keys.rename(cls.__name__, table):
-        log.warning("%s: %s", path, note)
     problem = unknown_keys.problem(_shape(cls), table)
     if problem:
         raise Failure(Code.CONFIG, f"{path}: {problem}")
@@ -308,10 +306,7 @@ def _with_absolute_paths(made: C, base: str) -> C:
             changes[name] = _resolved(getattr(made, name), base)
     for name in ("keys_dir", "buckets_dir"):
         if path := getattr(made, name, ""):
-            resolved = _resolved(path, base)
-            # Releases before 0.10.0 looked for these in the working directory.
-            is_at_old_place = os.path.isdir(path) and not os.path.exists(resolved)
-            changes[name] = os.path.abspath(path if is_at_old_place else resolved)
+            changes[name] = os.path.abspath(_resolved(path, base))
     for name in ("cache_dir", "kms_file"):
         if path := getattr(made, name, ""):
             changes[name] = text_file.absolute_path(path, base)
@@ -321,6 +316,8 @@ def _with_absolute_paths(made: C, base: str) -> C:
 
 
 def _resolved(path: str, base: str) -> str:
-    """Releases before 0.10.0 took `~` for a directory's name. Data that is there stays in use."""
-    literal = os.path.join(base, path)
-    return literal if os.path.lexists(literal) else text_file.absolute_path(path, base)
+    """A server must not start on an empty directory while its data is in one named `~`."""
+    if path.startswith("~") and os.path.lexists(literal := os.path.join(base, path)):
+        text = f"{path} may mean {literal} or a home directory: write the whole path"
+        raise Failure(Code.CONFIG, text)
+    return text_file.absolute_path(path, base)

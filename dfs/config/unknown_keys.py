@@ -1,37 +1,21 @@
-"""Handles unknown and renamed keys in configuration files.
+"""Explains unknown keys in configuration files.
 
-Files that were written for an earlier release keep working. Renamed keys are read under their new
-names, and the log names these. An unknown key is refused with its likely cause: a misspelling, or a
-place under the wrong [table].
+Such a key is refused with its likely cause: a misspelling, a place under the wrong [table], or a
+new name.
 """
 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-# By kind of file, table and old key: the present key, or "" if it has no effect any more.
-_RENAMED: dict[tuple[str, str, str], str] = {
-    ("Master", "limits", "max_chunks_per_request"): "",
-    ("Chunkserver", "limits", "settle_after_s"): "rest_after_s",
+_REMEDIES = {
+    "max_chunks_per_request": "remove it",
+    "settle_after_s": "it is called 'rest_after_s' now",
 }
 # The keys of a file, and for each table the keys in it. None: any value, or a table with any keys.
 Shape = Mapping[str, Mapping[str, None] | None]
-
-
-def rename(kind: str, table: dict[str, Any]) -> Iterator[str]:
-    """Give renamed keys their new names. Yields notes for the log."""
-    for (where, section, old), new in _RENAMED.items():
-        keys = table.get(section)
-        if where != kind or not isinstance(keys, dict) or old not in keys:
-            continue
-        value = keys.pop(old)
-        if new:
-            keys.setdefault(new, value)
-            yield f"{section}: {old} is called {new} now"
-        else:
-            yield f"{section}: {old} has no effect any more, remove it"
 
 
 def problem(shape: Shape, table: Mapping[str, Any]) -> str:
@@ -50,6 +34,8 @@ def problem(shape: Shape, table: Mapping[str, Any]) -> str:
 
 def _unknown(key: str, section: str, known: Mapping[str, Any], shape: Shape) -> str:
     text = f"unknown key {key!r}"
+    if key in _REMEDIES:
+        return f"{text}: {_REMEDIES[key]}"
     if section and key in shape:
         return f"{text}: it belongs above the first [table] of the file"
     homes = [name for name, keys in shape.items() if keys and key in keys]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from dfs.namespace.encrypted_names import MARK as MARK
-from dfs.namespace.encrypted_names import looks_encrypted as looks_encrypted
+from dfs.namespace.encrypted_names import looks_encrypted
 
 SCHEME = "crypt://"
 MARK_VALUE = b"gocryptfs"

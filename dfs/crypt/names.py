@@ -13,8 +13,9 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable
 
 from dfs.crypt.eme import BLOCK_BYTES, BLOCKS_MAX, Eme
-from dfs.crypt.marks import NAME_MAX_BYTES, TOO_LONG, looks_encrypted
+from dfs.crypt.marks import NAME_MAX_BYTES, TOO_LONG
 from dfs.errors import Code, Failure, quoted
+from dfs.namespace.encrypted_names import looks_encrypted
 
 ATTRIBUTE_PREFIX = b"user.gocryptfs."
 _OF_FILES, _OF_ATTRIBUTES = bytes(BLOCK_BYTES), b"xattr_name_iv_xx"  # the tweaks

@@ -15,10 +15,8 @@ from itertools import islice
 
 from dfs.crypt.marks import CONFIG_NAME
 from dfs.drive.api import Api, nonsense, remote_of
-from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
 from dfs.drive.choices import Choices
 from dfs.drive.copy_moves import CopyMoves
-from dfs.drive.long_poll import WAIT_S as WAIT_S
 from dfs.drive.long_poll import LongPoll
 from dfs.drive.names import FOREIGN, RESTING, Rules, has_rested
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, Place, Remote, Spot

@@ -24,7 +24,6 @@ from dfs.drive.nodes import Local, Remote
 from dfs.drive.originals import Originals
 from dfs.drive.restless import RestlessFiles
 from dfs.drive.seams import Env, File, Folder, Name, Stat
-from dfs.drive.staging import SPARE_BYTES as SPARE_BYTES
 from dfs.drive.staging import Staging
 from dfs.drive.state import State
 from dfs.drive.steps import Download, Step, Upload

@@ -21,8 +21,7 @@ from contextlib import aclosing
 from dfs.client import OpenFile, origin
 from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
-from dfs.errors import ChangedError as ChangedError
-from dfs.errors import Code, ignoring
+from dfs.errors import ChangedError, Code, ignoring
 from dfs.files import encrypted
 from dfs.files.user_files import READ_BYTES, Files, pieces, stamp_of
 from dfs.layout import FILE_MAX_BYTES

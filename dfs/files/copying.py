@@ -19,7 +19,6 @@ from dfs.files.content import Version
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import Files
-from dfs.files.user_files import attribute_of as attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink
 from dfs.namespace._copies import DUPLICATED, MOVED

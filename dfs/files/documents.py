@@ -25,9 +25,10 @@ from dfs.client.classes import is_with_masters
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
-from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
+from dfs.files.user_files import Files, Stamp, is_errno, stamp_of
 from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.rights import insufficient
 from dfs.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env

@@ -20,10 +20,11 @@ from contextlib import asynccontextmanager, suppress
 from dfs.client import Client
 from dfs.errors import Failure, ignoring
 from dfs.files.documents import Documents
-from dfs.files.user_files import HIDDEN, TOKEN_BYTES, Files, is_errno
+from dfs.files.user_files import TOKEN_BYTES, Files, is_errno
 from dfs.messages.common import ROOT
 from dfs.messages.sessions import GetSessions, Sessions
 from dfs.messages.trash import SetKeep
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.queries import Listed
 from dfs.runtime import Env
 

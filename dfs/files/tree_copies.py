@@ -13,7 +13,6 @@ from dfs.client import OpenFile
 from dfs.client.classes import keep_home, number_in, set_class
 from dfs.files._metadata import apply_metadata, read_metadata
 from dfs.files._tree_copy import TreeCopy
-from dfs.files._tree_copy import link as link
 from dfs.files._walk import Item, Walk
 from dfs.files.content import Version
 from dfs.files.user_files import Files

@@ -20,7 +20,6 @@ from dfs.errors import Failure, ignoring, os_failure
 from dfs.files._removal import Removal, removing
 from dfs.files._walk import Item as Item
 from dfs.files._walk import Walk
-from dfs.files._walk import entries as entries
 from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
 from dfs.messages.operations import Keep
 from dfs.namespace import flags

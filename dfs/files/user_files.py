@@ -38,7 +38,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace.flags import STAND_IN
-from dfs.namespace.paths import HIDDEN as HIDDEN
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 from dfs.namespace.queries import Listed
 from dfs.runtime import Buffer, Env

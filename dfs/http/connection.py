@@ -22,7 +22,7 @@ import h11
 import trio
 
 from dfs.daemon import memory_budget
-from dfs.errors import Refusal as Refusal
+from dfs.errors import Refusal
 from dfs.http.proxies import SIGNATURE, address_of
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import remaining
@@ -90,7 +90,6 @@ class Request:
     operation: str = "-"
     is_secure: bool = False
     tls_version: str = ""
-    head: bytes = b""  # unused; older programs pass it
     still: Callable[[], Awaitable[None]] = nothing  # to be called often during long work
     client: str = ""  # the client's address, if a trusted proxy has sent it
     is_forwarded: bool = False  # whether a trusted proxy has forwarded it

@@ -12,9 +12,9 @@ import trio
 
 from dfs.daemon import memory_budget
 from dfs.daemon.memory_budget import Budget, Claim, OverloadedError
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, Refusal
 from dfs.http.access_log import AccessLog
-from dfs.http.connection import IDLE_S, Connection, Refusal, Request, Response, about_of
+from dfs.http.connection import IDLE_S, Connection, Request, Response, about_of
 from dfs.http.proxies import Arrival, Proxies, network_of
 from dfs.http.tls import Certificate
 from dfs.runtime import Env, Stream, tls

@@ -10,10 +10,10 @@ from contextlib import asynccontextmanager, contextmanager
 import msgspec
 
 from dfs.client.tree import Place, join, naming, require
-from dfs.errors import INSUFFICIENT, Code, Failure, os_failure, quoted
+from dfs.errors import INSUFFICIENT, ChangedError, Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
 from dfs.files._metadata import apply_metadata, keep_own_key, own_key, read_metadata
-from dfs.files.content import ChangedError, Version
+from dfs.files.content import Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import Files, attribute_of, stamp_of

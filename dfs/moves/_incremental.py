@@ -26,8 +26,10 @@ from msgspec.structs import replace
 
 from dfs._parallel import for_each
 from dfs.errors import Code, Failure, ignoring
-from dfs.files.tree_copies import AT_ONCE, link
-from dfs.files.trees import Item, entries
+from dfs.files._tree_copy import link
+from dfs.files._walk import entries
+from dfs.files.tree_copies import AT_ONCE
+from dfs.files.trees import Item
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveDirectory, SetAttributes, SetBirthTimes
 from dfs.messages.trash import SetKeep

@@ -17,10 +17,10 @@ import trio
 
 from dfs.client import Client
 from dfs.errors import Code, Failure, quoted
+from dfs.files._walk import entries
 from dfs.files.encrypted import RECORD
 from dfs.files.identities import IdentityFinder
 from dfs.files.tree_copies import AT_ONCE
-from dfs.files.trees import entries
 from dfs.files.user_files import READ_BYTES, Files, listed
 from dfs.gateway.s3.store.version_identities import COPIED
 from dfs.messages.common import ROOT, Attributes

@@ -30,7 +30,6 @@ from urllib3.exceptions import HTTPError
 from dfs import __version__, backoff
 from dfs.errors import Code, Failure
 from dfs.rest import errors
-from dfs.rest.connections import BLOCK_BYTES as BLOCK_BYTES
 from dfs.rest.connections import Connector
 
 T = TypeVar("T")

@@ -14,7 +14,8 @@ describe a node, `liveness` detects dead peers, `problem` carries errors, and `m
 
 from dfs.rpc.calls import Received
 from dfs.rpc.connection import Connection
-from dfs.rpc.endpoint import Endpoint, Identity
+from dfs.rpc.endpoint import Endpoint
+from dfs.rpc.identity import Identity
 from dfs.rpc.pool import Pool
 from dfs.rpc.retry import Backoff
 from dfs.rpc.server import connect, meet, serve

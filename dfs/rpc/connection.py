@@ -26,9 +26,10 @@ from dfs.rpc._lanes import Lane, OpenLane
 from dfs.rpc.admission import Admission
 from dfs.rpc.calls import Call, Calls, Received
 from dfs.rpc.codec import Message
-from dfs.rpc.endpoint import Endpoint, Identity
+from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.frame import PREFIX_BYTES, FrameLimits, Kind, Prefix
 from dfs.rpc.handshake import Introduction
+from dfs.rpc.identity import Identity
 from dfs.rpc.inbox import Inbox
 from dfs.rpc.liveness import Liveness, Verdict
 from dfs.rpc.load import Load

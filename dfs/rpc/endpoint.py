@@ -10,7 +10,7 @@ from dfs.config import Rpc
 from dfs.config.key_file import Keyring, credential_name
 from dfs.errors import Code, Failure
 from dfs.rpc.buffers import BufferPool
-from dfs.rpc.identity import Identity as Identity
+from dfs.rpc.identity import Identity
 from dfs.rpc.meter import Meter
 from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime.env import Env

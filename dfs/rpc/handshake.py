@@ -17,8 +17,9 @@ from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
 from dfs.rpc.admission import UNENCRYPTED, Admission, check_connections, check_lane, refused
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, check_place, unproven
-from dfs.rpc.endpoint import Endpoint, Identity
+from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.frame import FrameLimits, Kind
+from dfs.rpc.identity import Identity
 from dfs.rpc.inbox import Inbox
 from dfs.rpc.problem import Problem, to_problem
 from dfs.rpc.tls_contexts import EncryptedStream, fingerprint_of

@@ -19,8 +19,9 @@ from dfs.errors import OTHER_SHARD, Code, Failure
 from dfs.rpc._lanes import OpenLane
 from dfs.rpc.admission import Admission, _NoLaneError
 from dfs.rpc.connection import Connection
-from dfs.rpc.endpoint import Endpoint, Identity
+from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.handshake import Introduction, admit, greet
+from dfs.rpc.identity import Identity
 from dfs.rpc.inbox import Inbox
 from dfs.rpc.load import ClientName
 from dfs.rpc.service import Handlers

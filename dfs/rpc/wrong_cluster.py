@@ -7,7 +7,7 @@ compared names, so clusters may run with configurations that differ.
 from __future__ import annotations
 
 from dfs.errors import Code, Failure
-from dfs.rpc.endpoint import Identity
+from dfs.rpc.identity import Identity
 
 
 def check_master(peer: Identity, address: str) -> None:

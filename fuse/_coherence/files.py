@@ -27,13 +27,11 @@ from fuse._coherence.notices import Notices
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import ALL, END, Range, Ranges
 from fuse._coherence.rights import KernelRights
-from fuse._coherence.threads import NoticeThreads
 from fuse._coherence.truncations import Truncations
 from fuse._coherence.write_backs import WriteBacks
 from fuse._coherence.write_calls import UNKNOWN, WriteCalls
 from fuse.backend import Backend, BackendFile
 from fuse.handles import Handle
-from fuse.invalidation import Invalidation
 
 STUCK_S = 3.0  # a truncation yields to a recall whose drop has waited so long
 WRITTEN_BACK_AT_ONCE = 8  # files; each takes a thread
@@ -451,8 +449,3 @@ class CachedFiles:
         for file in self._files.values():
             if chosen(file.inode):
                 self._begin_drop(file, is_lapse=True)
-
-
-def files_for(queue: Invalidation) -> CachedFiles:
-    """For programs that construct `Pages` or `Sizes` with nothing but a queue of notices."""
-    return CachedFiles(Notices(queue.clock, NoticeThreads(queue.kernel)))

@@ -39,7 +39,7 @@ from dfs.errors import Failure, os_failure
 from dfs.messages.common import Credentials
 from dfs.namespace.flags import APPEND, check
 from dfs.runtime import Buffer
-from fuse._coherence.files import CachedFile, CachedFiles, files_for
+from fuse._coherence.files import CachedFile, CachedFiles
 from fuse._coherence.floods import ANYBODY, Floods, Origin
 from fuse._coherence.leases import lease_of
 from fuse._coherence.ranges import ALL, END, Range, in_pages
@@ -47,7 +47,6 @@ from fuse._coherence.write_backs import merged
 from fuse._coherence.write_calls import UNKNOWN
 from fuse.errors import handler
 from fuse.handles import Handle, Handles
-from fuse.invalidation import Invalidation
 from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
 
 # A direct request has room for 256 pieces of memory, and writev(2) may make each as short as a
@@ -69,14 +68,13 @@ class Pages:
     def __init__(
         self,
         handles: Handles,
-        notices: Invalidation,
+        files: CachedFiles,
         *,
         kernel_drops: bool = is_at_least(DROPS_WRITTEN_PAGES),
-        files: CachedFiles | None = None,
     ) -> None:
         self._handles, self._kernel_drops = handles, kernel_drops
         self._floods = Floods()
-        self.files = files or files_for(notices)
+        self.files = files
         self.revoke_grants: Callable[[int], None] = lambda inode: None
         self.files.revoke_grants = lambda inode: self.revoke_grants(inode)
         self.answer_returned_below: Callable[[int, int], Awaitable[None]] | None = None

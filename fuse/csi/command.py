@@ -55,8 +55,8 @@ def run(
     is replaced.
     """
     from dfs import config
-    from dfs.cli.target import default_config
     from dfs.daemon.process import log_as, run_process
+    from dfs.library.location import default_config
 
     try:
         from fuse.csi import driver

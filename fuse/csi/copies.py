@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dfs.files.tree_copies import AT_ONCE as AT_ONCE
 from dfs.files.tree_copies import TreeCopier
 from dfs.files.user_files import Files
 from dfs.messages.common import Attributes

@@ -34,11 +34,12 @@ from dfs.client.shards.volume_index import may_have_junctions
 from dfs.client.tree import Place, Tree
 from dfs.errors import ignoring
 from dfs.files.trees import Item, remove_whole
-from dfs.files.user_files import HIDDEN, Files, attribute_of, listed
+from dfs.files.user_files import Files, attribute_of, listed
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.names import GetNames, Names
 from dfs.messages.operations import Keep, Rename, RenameFlags, SetAttributes, SetXattr
 from dfs.messages.snapshots import Snapshot
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import ID_END
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import in_slot, slot_of

@@ -28,6 +28,7 @@ from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
 from dfs.namespace.refusals import refusal
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.namespace.tables import Tables
 from dfs.rpc import Handler, Request
 from master.access.scope import Scope
 from master.access.space import SpaceGuard
@@ -36,7 +37,7 @@ from master.history.trash import Trash
 from master.leases.dry_run import Scratch
 from master.state import credentials, snapshots, volumes
 from master.state.trash import NAMES, Lost, records
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 
 class VolumeTrash(Scratch):

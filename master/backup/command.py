@@ -53,7 +53,6 @@ def meta() -> None:
 @click.option("--offline", metavar="MASTER.TOML", help="Of this stopped master's data directory.")
 @click.option("--master", metavar="HOST:PORT", help="Of this running master, not of the leader.")
 @click.option("--name", metavar="NAME", help="Fetch this one (see `dfs meta dumps`).")
-@click.option("--snapshot", hidden=True, help="The earlier name of --name.")
 @_without_changes_option
 @shard_filter
 @cluster_options
@@ -63,7 +62,6 @@ def dump(
     offline: str | None,
     master: str | None,
     name: str | None,
-    snapshot: str | None,
     without_changes: bool,
 ) -> int:
     """Write the whole metadata, of one moment, to FILE (- for standard output).
@@ -74,7 +72,6 @@ def dump(
     With several shards, FILE gets shard 0, and FILE.shard-N each further one.
     """
     _require_regular(file)
-    name = name or snapshot
     if offline and (master or name):
         raise click.UsageError("--offline needs no running master.")
     if offline:
@@ -193,12 +190,6 @@ def dumps(target: Target, as_json: bool) -> int:
     found = _run(lambda env: actions.snapshots(env, settings, min(3.0, target.timeout_s)))
     output.result(found, actions.listed(found), as_json)
     return Exit.PARTIAL if any(map(actions.has_problem, found)) else Exit.OK
-
-
-_EARLIER = "The earlier name of `dfs meta dumps`. For snapshots of files see `dfs snapshot`."
-meta.add_command(
-    click.Command("snapshots", None, dumps.callback, dumps.params, _EARLIER, hidden=True)
-)
 
 
 @meta.command()

@@ -24,6 +24,7 @@ import trio
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ListedReplica
 from dfs.namespace.records import key, key2, key_number
+from dfs.namespace.tables import Tables
 from dfs.rpc import Pool
 from master import tables as names
 from master.check.bodies import Bodies
@@ -46,7 +47,6 @@ from master.state import queries, records
 from master.state.records import Chunk
 from master.state.recovery import recovering
 from master.store import Store
-from master.tables import Tables
 
 COPY = "check.mdb"
 MAP = -1  # the chunk map as a source; servers are identified by their ids

@@ -19,6 +19,7 @@ from dfs.chunk.handles import is_piece
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.packs import Body, CheckBody, CheckRecipes, LeftOut, PackedChunk, WrongParts
 from dfs.namespace.records import decode_blob, key2
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import Message
 from master.check.collector import FindingCollector
 from master.check.findings import Found, Kind, Rebuild, Rewrite
@@ -30,7 +31,7 @@ from master.shared import Shared
 from master.state import packs, storage_classes, unreadable_packs
 from master.state.chunkmap import find_chunk
 from master.state.packs import Pack
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 RECIPES_AT_ONCE = 64
 PAUSE_ROWS = 256

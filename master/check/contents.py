@@ -26,6 +26,7 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
@@ -36,7 +37,6 @@ from master.state.chunkmap import ERASED_TAIL
 from master.state.commands import AdjustInode, MendRecords
 from master.state.identities.records import Version
 from master.state.records import Chunk
-from master.tables import Tables
 
 Record = tuple[bytes, bytes]
 

@@ -12,12 +12,13 @@ from functools import partial
 from dfs.messages.credentials import Credential, CredentialRecord
 from dfs.messages.volumes import Volume
 from dfs.namespace.records import decode_blob, key, key_number
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import decode_as
 from master.check import findings
 from master.check.findings import Event, Kind, Unreadable, decoded
 from master.state import credentials, remains, reservations, volumes
 from master.state.records import decode_number
-from master.tables import SESSIONS, SETTINGS, Tables
+from master.tables import SESSIONS, SETTINGS
 
 # Gets the rest of a key and its value. Returns what is wrong with a readable record, or "".
 Check = Callable[[Tables, bytes, bytes], str]

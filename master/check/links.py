@@ -19,6 +19,7 @@ from xxhash import xxh3_64_intdigest
 
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import findings
 from master.check.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadable, decoded
@@ -27,7 +28,6 @@ from master.check.table_reader import END, find_inode, is_directory
 from master.state import trash
 from master.state.commands import AdjustInode, AttachInode
 from master.state.records import Orphan, OrphanKind
-from master.tables import Tables
 
 
 class Links:
@@ -77,17 +77,6 @@ class Links:
                 yield RECORDS_PER_TICK
             number = key_number(inode_key)
             yield from _check(tables, number, value, counts[number - first], misplaced)
-
-
-def check_links(
-    tables: Tables, top: int, window: int, misplaced: Mapping[int, Misplaced]
-) -> Iterator[Event]:
-    """Check the windows of all inodes below `top`. Retired: only older programs call it."""
-    links = Links(tables, window)
-    for inode_key, _ in tables.scan(names.INODES, b"", key(top) if top < END else None):
-        if inode := find_inode(tables, key_number(inode_key)):
-            links.expect(inode)
-    yield from links.check(misplaced)
 
 
 def _hashed(number: int) -> int:

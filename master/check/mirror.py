@@ -8,6 +8,7 @@ from functools import partial
 
 from dfs.messages.mirror import Site
 from dfs.namespace.records import key
+from dfs.namespace.tables import Tables
 from master.check import findings
 from master.check.contents import Extents
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
@@ -18,7 +19,7 @@ from master.state.mirror.commands import LandRows, Marked
 from master.state.records import decode_number
 from master.state.storage_classes import decode_row
 from master.state.transaction import Transaction
-from master.tables import CHUNKS, SETTINGS, Tables
+from master.tables import CHUNKS, SETTINGS
 
 ROWS_AT_ONCE = 500
 

@@ -22,13 +22,13 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.table_reader import NUMBER_BYTES, find_inode, is_directory
 from master.check.volumes import check_border
 from master.state.commands import AdjustInode, MendRecords, RecordChange
-from master.tables import Tables
 
 KNOWN_MAX = 65_536  # directories remembered as part of the tree
 Record = tuple[bytes, bytes]

@@ -15,6 +15,7 @@ from dfs.chunk import bitmaps
 from dfs.chunk.handles import is_of_pack
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.namespace.records import Extent, key, key_number
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
@@ -22,7 +23,6 @@ from master.state import past, snapshots
 from master.state.commands import MendRecords
 from master.state.past import Old
 from master.state.records import Chunk, is_possible_map
-from master.tables import Tables
 
 LOSSES = (Kind.LOST_CHUNK, Kind.DAMAGED_RANGE)
 

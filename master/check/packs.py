@@ -25,6 +25,7 @@ from dfs.layout import CHUNK_BYTES
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import FoundBody
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import encode
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
@@ -36,7 +37,7 @@ from master.state.leftovers import Search
 from master.state.packs import HOOKS, OBJECTS, PACKS, USES, Pack
 from master.state.records import Chunk
 from master.state.storage_classes import CLASSES, decode_row
-from master.tables import CHUNKS, SETTINGS, Tables
+from master.tables import CHUNKS, SETTINGS
 
 T = TypeVar("T")
 

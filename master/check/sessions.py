@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from dfs.namespace.records import NUMBER_END, Inode, key, key2, key_number
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
@@ -19,7 +20,6 @@ from master.state import trash
 from master.state.commands import RecordChange
 from master.state.mirror.pins import is_pin
 from master.state.records import Orphan, OrphanKind, SessionRecord
-from master.tables import Tables
 
 
 @dataclass(slots=True)

@@ -19,6 +19,7 @@ from operator import attrgetter
 from dfs.chunk.handles import number_of
 from dfs.layout import ROOT_INODE
 from dfs.namespace.records import Inode, key, key_number, new_inode
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.check import contents, findings, mirror
 from master.check.contents import Chunks, Extents, Record
@@ -36,7 +37,6 @@ from master.state import records
 from master.state.commands import AdjustCounts, MendRecords
 from master.state.mirror.pins import is_pin
 from master.state.records import Counters
-from master.tables import Tables
 
 WINDOW_INODES = 4 << 20  # link counters in memory at a time, 4 bytes each
 MISPLACED_MAX = 10_000  # limit of remembered directories with a wrong parent

@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from functools import partial
 
 from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master import tables as names
 from master.check.findings import Unreadable, decoded
-from master.tables import Tables
 
 NUMBER_BYTES = 8
 END = 2**64

@@ -18,13 +18,13 @@ from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import GetDataMap
 from dfs.namespace import extents
 from dfs.namespace.records import Inode
+from dfs.namespace.tables import Tables
 from dfs.rpc import Pool
 from master.check.findings import Found, Kind, about_chunk
 from master.check.replicas import Row
 from master.shared import Shared
 from master.state import snapshots, volumes
 from master.state.records import Chunk
-from master.tables import Tables
 
 TOLERATED_BLOCKS = 4
 SUSPECTS_MAX = 100_000

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 
 from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES
+from dfs.namespace.tables import Tables
 from master.chunks.fleet import Fleet, ServerView
 from master.chunks.missing_replicas import Holders
 from master.state import queries, records
-from master.tables import Tables
 
 SETS_MAX = 1 << 20  # those that no longer exist are forgotten only with all others
 

@@ -18,13 +18,13 @@ from dataclasses import dataclass
 
 from dfs.config import MasterLimits
 from dfs.messages.cluster import ServerMode
+from dfs.namespace.tables import Tables
 from dfs.runtime._disk_errors import NO_INODES
 from master.chunks._repair_limits import count_disks
 from master.chunks.servers import STALLED_S, Chunkservers
 from master.shared import Shared
 from master.state import queries
 from master.state.records import Mode
-from master.tables import Tables
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ from operator import and_
 
 from dfs.chunk import bitmaps
 from dfs.chunk.handles import is_piece
+from dfs.namespace.tables import Tables
 from master.chunks.servers import Chunkservers
 from master.state import queries
-from master.tables import Tables
 
 
 def _damaged_blocks(chunkservers: Chunkservers) -> dict[int, dict[int, int]]:

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 from dfs.chunk.redundancy import Redundancy
 from dfs.config import MasterLimits
 from dfs.layout import CHUNK_BYTES
+from dfs.namespace.tables import Tables
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import Holders
 from master.chunks.repair_plan import Needs, RepairClass, classify, is_unreadable, plan
 from master.state import queries
 from master.state.records import Chunk
-from master.tables import Tables
 
 SetKey = tuple[Redundancy, tuple[int, ...]]  # with sorted servers
 

@@ -50,6 +50,7 @@ from dfs.messages.cluster import (
     TellEpochs,
 )
 from dfs.messages.common import Done
+from dfs.namespace.tables import Tables
 from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
@@ -67,7 +68,6 @@ from master.state import queries, registry
 from master.state.commands import AdjustCounts, NoteEpochs, SetServer
 from master.state.records import Mode
 from master.state.recovery import recovering
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,6 @@ _FROZEN_S = 15.0
 _COMPLAINT_S, _COMPLAINTS_MAX = 5.0, 4  # for how long, and how many, `dfs status` shows
 EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themselves
 UNGROUPED_MAX = _copysets.SMALL_CLUSTER
-GROUP_MIN = _copysets.CELL_MIN
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
 ANSWERS_MAX = 4096  # early reports that are remembered of each server; others are asked again

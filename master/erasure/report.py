@@ -12,12 +12,12 @@ from types import MappingProxyType
 from dfs.admin.formatting import counted
 from dfs.messages.erasure import Outcome, Place, PlaceReport
 from dfs.messages.mirror import Role
+from dfs.namespace.tables import Tables
 from master.erasure.cleaning import PLACES
 from master.state import audit
 from master.state.erasure import records
 from master.state.erasure.records import Erasure, Stage
 from master.state.mirror.records import site_of
-from master.tables import Tables
 
 DAY_S = 86_400
 _LAST_S = 253_402_300_799  # that a date can show

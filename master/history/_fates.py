@@ -17,7 +17,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, Inode, decode_blob, key, key_number, range_of
 from dfs.namespace.rights import S3_RECORD
 from dfs.namespace.snapshot_inodes import present_of, slot_of
-from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable
+from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable, Tables
 from master.history._differences import OpenTree
 from master.history._private import sight
 from master.history.restore_steps import inode_at
@@ -26,7 +26,6 @@ from master.state import name_index, snapshots, trash
 from master.state.erasure import records as erasures
 from master.state.identities import records as identities
 from master.state.past import AsOf, is_named
-from master.tables import Tables
 
 CHUNKS_MAX = 4096  # that one request compares; a larger file is judged by its version
 XATTRS_MAX = 32  # of one file that only root can set

@@ -18,18 +18,18 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs.crypt.contents import plain_size
-from dfs.crypt.marks import MARK, looks_encrypted
+from dfs.crypt.marks import MARK
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.trash import How, RestorePage
 from dfs.namespace import xattrs
 from dfs.namespace._program_names import COMPANIONS
+from dfs.namespace.encrypted_names import looks_encrypted
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, range_of
-from dfs.namespace.tables import DENTRIES
+from dfs.namespace.tables import DENTRIES, Tables
 from master.history.restore_choice import LOCK_LIFETIME_NS, is_transient
 from master.state.trash import Lost, records
 from master.state.trash.trees import RUN_GAP_NS
-from master.tables import Tables
 
 NEIGHBOURS_MAX = 4096  # present names, and lost ones; among more, a database is assumed
 DATABASES_MAX = 64  # those written last; the leader compares each possible log with each of them

@@ -16,10 +16,11 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
+from dfs.namespace.tables import Tables
 from master.state import snapshots, trash_usage
 from master.state.trash import Lost
 from master.state.trash_usage import Load
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 _ENTRY = struct.Struct(">16sB")  # a record's place in its owner's order, and its load
 

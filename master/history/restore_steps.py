@@ -30,7 +30,7 @@ from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.namespace.queries import find_inode
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
-from dfs.namespace.tables import DENTRIES
+from dfs.namespace.tables import DENTRIES, Tables
 from master.history._private import Sight, has_been_closed, sight
 from master.history._restore_names import RestoreNames
 from master.history.restore_choice import Choice, Scope, choose, is_needed
@@ -39,7 +39,6 @@ from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.trash import TREES_LEVEL, Found, Lost, records, trees
 from master.state.trash.trees import PART_NS, Restored
-from master.tables import Tables
 
 AT_ONCE = 256  # names in one page
 Restoring = tuple[Lost, RestoreName]

@@ -31,6 +31,7 @@ from dfs.messages.trash import (
     StepTaken,
     Why,
 )
+from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
 from master.history._private import has_been_closed, sight, wanting_names
@@ -44,7 +45,6 @@ from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.trash import TREES_LEVEL, Lost, Note, trees
 from master.state.trash.trees import PART_NS, Restored
-from master.tables import Tables
 
 _REQUESTS_KEPT = 256
 _Submitted = list[tuple[bool, Waiter]]  # commands, and whether each replaces a file

@@ -44,6 +44,7 @@ from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_fo
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
 from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.history._private import (
@@ -55,7 +56,6 @@ from master.history._private import (
     sight,
     wanting_names,
 )
-from master.history.restore_steps import Restoring as Restoring
 from master.history.restore_steps import entries, may_see
 from master.history.restores import Restores
 from master.history.trash_limits import TrashLimits
@@ -64,7 +64,6 @@ from master.shared import Shared
 from master.state import trash, trash_usage
 from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.trash import Found, Lost, Note, openings, records, trees
-from master.tables import Tables
 
 PAGE = 500  # names in an answer
 AT_ONCE = 256  # names that are purged together

@@ -36,6 +36,7 @@ from dfs.messages.operations import (
 )
 from dfs.namespace import removal
 from dfs.namespace.records import decode_entry, key
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import encode
 from dfs.runtime.write_ahead_log import Overlay, changes_in_range, merged
 from master.state import (
@@ -51,7 +52,7 @@ from master.state import (
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
 from master.state.transaction import Transaction
-from master.tables import DENTRIES, QUOTAS, Tables
+from master.tables import DENTRIES, QUOTAS
 
 CRASHED = "crashed"  # as `detail`: no record was found damaged, so the command may be at fault
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)

@@ -27,6 +27,7 @@ from dfs.messages.sessions import (
     SessionStatus,
 )
 from dfs.namespace.queries import find_inode
+from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from master.check.paths import Paths
 from master.clients.sessions import LiveSession, LiveSessions
@@ -34,7 +35,6 @@ from master.leases._followers import Followed
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import queries, volumes
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 

@@ -17,10 +17,18 @@ from dfs.namespace import records as rows
 from dfs.namespace import site_rows
 from dfs.namespace.records import Extent, Inode, key, key2, key_number
 from dfs.namespace.site_rows import position
-from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, EXTENTS, INODES, SYMLINKS, XATTRS
+from dfs.namespace.tables import (
+    CONTENTS,
+    DENTRIES,
+    DIRINDEX,
+    EXTENTS,
+    INODES,
+    SYMLINKS,
+    XATTRS,
+    Tables,
+)
 from master.state import past
 from master.state.mirror import records, staging
-from master.tables import Tables
 
 ROOTED_MAX = 65_536  # directories that are remembered as part of the tree
 

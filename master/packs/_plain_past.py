@@ -24,11 +24,11 @@ from dfs.namespace.records import (
     key_number,
 )
 from dfs.namespace.storage_classes import key_of
-from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, INODES
+from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, INODES, Tables
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import past, snapshots, storage_classes
-from master.tables import ORPHANS, SETTINGS, Tables
+from master.tables import ORPHANS, SETTINGS
 
 _VERSIONS = b"versions"  # S3's old versions are no records, although they lie among them
 

@@ -22,6 +22,7 @@ from dfs.messages.classes import NEVER
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key, key_number
+from dfs.namespace.tables import Tables
 from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.walks import walk
@@ -29,7 +30,7 @@ from master.shared import Shared
 from master.state import packing, queries, snapshots, storage_classes
 from master.state.level import level_at_least
 from master.state.records import Chunk
-from master.tables import CHUNKS, Tables
+from master.tables import CHUNKS
 
 NS = 10**9
 _MEASURED_MAX = 4096  # chunks about which one census asks chunkservers

@@ -12,12 +12,13 @@ from typing import NamedTuple
 
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, Inode, key, key_number
+from dfs.namespace.tables import Tables
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import past, queries
 from master.state.chunk_tails import EXTENT_KEY_BYTES, PAST_KEY_BYTES, extent_at
 from master.state.records import Chunk
-from master.tables import EXTENTS, SETTINGS, Tables
+from master.tables import EXTENTS, SETTINGS
 
 
 class Use(NamedTuple):

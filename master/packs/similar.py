@@ -17,11 +17,11 @@ from itertools import islice
 
 from dfs.chunk.segments import HOOKS, PROBES
 from dfs.messages.packs import FindSimilar, SimilarChunks
+from dfs.namespace.tables import Tables
 from dfs.rpc import Request
 from master.packs.jobs import Job, Jobs
 from master.state import packs, queries
 from master.state.records import Chunk
-from master.tables import Tables
 
 SIMILAR_MAX = 8  # recipes for one chunk, besides those of its bases
 PER_HOOK = 2  # of the newest chunks that have it

@@ -16,11 +16,11 @@ from typing import Generic, TypeVar
 import trio
 
 from dfs.errors import Failure
+from dfs.namespace.tables import Tables
 from dfs.runtime import Env
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import packs
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 

@@ -13,6 +13,7 @@ from dfs.messages.shards import Hold, Shards, ShardStatus
 from dfs.namespace import shard_inodes
 from dfs.namespace.queries import find_inode
 from dfs.namespace.shared_settings import class_terms, role_terms, schedule_terms
+from dfs.namespace.tables import Tables
 from master.shared import Shared
 from master.state import (
     audit,
@@ -24,7 +25,6 @@ from master.state import (
     volume_holds,
     volumes,
 )
-from master.tables import Tables
 
 
 def shard_status(shared: Shared) -> ShardStatus | None:

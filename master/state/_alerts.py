@@ -22,12 +22,12 @@ from dfs.messages._alerts import Alert, DismissAlert
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT, NUMBER_END, key
 from dfs.namespace.refusals import refusal
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc import codec
 from dfs.upgrade.levels import ALERT_SCOPES
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 LAST, ALERTS = b"alert c", b"alert a"
 ALERTS_MAX = 16  # about clients with the cluster key, and as many about all others

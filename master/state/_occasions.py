@@ -23,11 +23,11 @@ from typing import NamedTuple
 from dfs.errors import Code, Failure
 from dfs.messages.snapshots import BEFORE_REWIND, ON_ALERT
 from dfs.namespace.records import FORMAT, NUMBER_END, key, key2, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.upgrade.levels import LEVELS, REWIND
 from master.state import _alerts
 from master.state.level import level_at_least
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 OCCASIONS, TARGETS = b"snap o", b"snap k"
 TARGET_NS = 86_400 * 10**9  # for how long the target of a rewind is protected

@@ -15,10 +15,9 @@ from dfs.namespace.queries import find_inode, inode_record
 from dfs.namespace.quotas import Use
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master.state import _temporary_quotas, quota_use, quotas, trash, volume_holds, volumes
 from master.state.quota_use import Quota
-from master.tables import Tables
 
 
 def check(tables: Tables, rows: Rows, rename: Rename, session: int) -> None:

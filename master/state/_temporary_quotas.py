@@ -18,10 +18,10 @@ from dfs.messages.operations import SetQuota, TemporaryStep
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import FORMAT, NUMBER_END, fields_of, key, key_number
 from dfs.namespace.refusals import refusal
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master.state import quota_use
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 PREFIX = b"quota t"
 _VALUE = struct.Struct(">BQQB")

@@ -15,9 +15,9 @@ from typing import TypeVar
 
 from dfs.errors import Failure
 from dfs.namespace.records import decode_blob, key
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, decode_as
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 M = TypeVar("M", bound=Message)
 

@@ -43,14 +43,14 @@ from dfs.messages.audit import (
 from dfs.messages.common import Credentials, Done
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import FORMAT, NUMBER_END, key, key_number
-from dfs.namespace.tables import DENTRIES
+from dfs.namespace.tables import DENTRIES, Tables
 from dfs.rpc import codec
 from dfs.upgrade.levels import IDENTITY, OFFICE, ONE_QUOTA_RECORD, REWIND, SPEED
 from master.state import copy_moves, credentials, name_index, quota_use, storage_classes
 from master.state.chunks import commits_write
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 STATE, COUNTS, QUEUE, REQUESTS = b"audit", b"audit c", b"audit q", b"audit r"
 REQUESTS_KEPT, ID_BYTES = 128, 8

@@ -26,11 +26,12 @@ from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT
+from dfs.namespace.tables import Tables
 from dfs.upgrade import levels
 from master.state import records, snapshots
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
-from master.tables import COUNTERS, SETTINGS, Tables
+from master.tables import COUNTERS, SETTINGS
 
 LEVEL = levels.RETENTION
 NS = 10**9

@@ -29,6 +29,7 @@ from dfs.messages.credentials import (
     Role,
 )
 from dfs.namespace.records import decode_blob
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import decode_as
 from dfs.runtime.disk import WriteBatch
 from dfs.upgrade.levels import EVERY_DAY
@@ -36,7 +37,7 @@ from master.state import credentials, volume_borders, volumes
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 log = logging.getLogger(__name__)
 

@@ -28,14 +28,14 @@ from dfs.messages.credentials import (
     Role,
 )
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.admission import refused
 from dfs.rpc.codec import decode_as, encode
 from dfs.upgrade.levels import LEVELS, TENANTS
 from master.state import volumes
 from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 BY_NAME = b"credential "
 BY_SESSION = b"limited session "

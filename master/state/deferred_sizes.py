@@ -25,13 +25,13 @@ from dfs.messages.common import Credentials, Done
 from dfs.namespace import attributes, extents
 from dfs.namespace.records import FORMAT, ID_END, Inode, check_format, key, key_number
 from dfs.namespace.rows import Rows
-from dfs.namespace.tables import INODES
+from dfs.namespace.tables import INODES, Tables
 from dfs.upgrade import levels
 from master.state import chunkmap, effects
 from master.state.commands import CloseEnd
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 LEVEL = levels.HISTORY  # from here on there are deferred sizes
 PREFIX = b"open end"

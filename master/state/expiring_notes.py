@@ -17,8 +17,9 @@ from typing import Generic, TypeVar
 import msgspec
 
 from dfs.namespace.records import encode_blob, key
+from dfs.namespace.tables import Tables
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 T = TypeVar("T")
 

@@ -36,12 +36,12 @@ from dfs.messages.metadata import Numbered
 from dfs.messages.operations import CreateSmallFile
 from dfs.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import DENTRIES, INODES
+from dfs.namespace.tables import DENTRIES, INODES, Tables
 from dfs.upgrade.levels import SYNC
 from master.state.commands import PruneFeed, SetFeed
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 ON, OFF, IN_ORDER, BY_THING, GONE = b"feed on", b"feed off", b"feed n", b"feed k", b"feed g"
 REPAIRS = b"feed r"

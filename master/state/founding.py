@@ -12,11 +12,11 @@ from __future__ import annotations
 import struct
 
 from dfs.errors import Failure
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.runtime.disk import WriteBatch
 from dfs.runtime.env import Random
 from master.state.records import decode_number, encode_number
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 FOUNDING_KEY = b"founding"
 

@@ -19,6 +19,7 @@ from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
 from dfs.namespace import storage_classes as rules
 from dfs.namespace.records import NUMBER_END, Inode, encode_blob, key
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import encode
 from dfs.upgrade.levels import TWO_WAY_TIERS
 from master.state import _tiering_records as records
@@ -26,7 +27,7 @@ from master.state import inode_classes, storage_classes
 from master.state._tiering_records import DEMANDS, HEATS, LEDGERS, PutUses, ReturnFile
 from master.state.pack_commands import PassOnIdle
 from master.state.transaction import Transaction
-from master.tables import INODES, SETTINGS, Tables
+from master.tables import INODES, SETTINGS
 
 NS = 10**9
 DAY_S = 86_400

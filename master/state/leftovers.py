@@ -22,11 +22,11 @@ from msgspec.structs import replace
 from dfs.chunk.handles import is_of_pack, number_of
 from dfs.messages.packs import Body, FoundBody, FoundPart
 from dfs.namespace.records import NUMBER_END, encode_blob, key, key2, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, encode
 from master.state.chunkmap import find_chunk
 from master.state.storage_classes import decode_row
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 SEARCH, FOUND = b"pack s", b"pack f"
 

@@ -39,6 +39,7 @@ from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
+from dfs.namespace.tables import Tables
 from dfs.rpc.codec import decode, decode_as
 from dfs.upgrade.levels import (
     AT_REST,
@@ -151,7 +152,6 @@ from master.state.mirror import records as mirror
 from master.state.mirror._volumes import follow_volume
 from master.state.transaction import Observer, Transaction
 from master.state.trash import _read_only
-from master.tables import Tables
 
 # Operations that also change records outside the namespace.
 _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {

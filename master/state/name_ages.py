@@ -17,8 +17,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs.namespace.records import FORMAT, fields_of, key
-from dfs.namespace.tables import DENTRIES
-from master.tables import SETTINGS, Tables
+from dfs.namespace.tables import DENTRIES, Tables
+from master.tables import SETTINGS
 
 GAP_NS = 60 * 10**9  # a name that is free for longer starts at age 0
 SWEPT_AT_ONCE = 1024

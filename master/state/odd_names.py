@@ -7,11 +7,11 @@ until `master.clients.odd_names` has flagged them.
 from __future__ import annotations
 
 from dfs.messages.common import Done
-from dfs.namespace.tables import XATTRS, Readable
+from dfs.namespace.tables import XATTRS, Readable, Tables
 from master.state.commands import OddNamesFlagged
 from master.state.records import encode_number
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 PENDING = b"odd names"
 

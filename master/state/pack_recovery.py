@@ -18,6 +18,7 @@ from dfs.messages.common import Done
 from dfs.messages.packs import Body, PackedChunk
 from dfs.namespace.records import key
 from dfs.namespace.storage_classes import key_of
+from dfs.namespace.tables import Tables
 from master.state import (
     deferred_sizes,
     leftovers,
@@ -41,7 +42,7 @@ from master.state.pack_commands import (
 from master.state.packs import NS, Pack
 from master.state.records import Chunk
 from master.state.transaction import Transaction
-from master.tables import CHUNKS, SETTINGS, Tables
+from master.tables import CHUNKS, SETTINGS
 
 
 def note_leftovers(transaction: Transaction, command: NoteLeftovers) -> Done:

@@ -20,6 +20,7 @@ from dfs.messages.common import Done
 from dfs.messages.packs import NewBody, PackedChunk
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key, key2
+from dfs.namespace.tables import Tables
 from master.state import deferred_sizes, packs, references, snapshots
 from master.state.chunkmap import find_chunk
 from master.state.pack_commands import (
@@ -38,7 +39,7 @@ from master.state.packs import NS, Pack
 from master.state.records import Chunk
 from master.state.replicas import check_servers, next_version
 from master.state.transaction import Transaction
-from master.tables import CHUNKS, DELETIONS, SETTINGS, Tables
+from master.tables import CHUNKS, DELETIONS, SETTINGS
 
 
 def may_pack(tables: Tables, chunk: Chunk, storage_class: int) -> bool:

@@ -26,13 +26,13 @@ from dfs.chunk import item_sets
 from dfs.chunk.redundancy import ONE_PIECE, Redundancy
 from dfs.messages.packs import Body, PackedChunk, Place
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, encode
 from master.state import records
 from master.state.records import Chunk, Packing
 from master.state.storage_classes import decode_row
 from master.state.transaction import Transaction
-from master.tables import CHUNKS, DELETIONS, SETTINGS, Tables
+from master.tables import CHUNKS, DELETIONS, SETTINGS
 
 PACKS, USES, HOOKS, OBJECTS = b"pack p", b"pack u", b"pack h", b"pack x"
 NS = 10**9

@@ -34,9 +34,9 @@ from typing import NamedTuple
 
 from dfs.namespace.records import FORMAT, NUMBER_END, Extent, Inode, check_format, key, key_number
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable
+from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable, Tables
 from master.state import snapshots
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 PAST, INDEX = b"snap p", b"snap i"
 _CODES = {table: bytes([code]) for code, table in enumerate(ROW_TABLES)}

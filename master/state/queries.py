@@ -19,11 +19,11 @@ from dfs.namespace import extents
 from dfs.namespace import queries as namespace
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
 from dfs.namespace.refusals import check_regular
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master import tables as names
 from master.state import chunkmap, digest, records, snapshots
 from master.state.records import Chunk, Counters, Mode, SessionRecord
-from master.tables import STATE_TABLES, Tables
+from master.tables import STATE_TABLES
 
 T = TypeVar("T")
 

@@ -35,10 +35,10 @@ from dfs.namespace import quotas
 from dfs.namespace.quotas import Use
 from dfs.namespace.records import FORMAT, Inode, check_format, key, key2, key_number, range_of
 from dfs.namespace.rows import Rows
+from dfs.namespace.tables import Tables
 from dfs.upgrade.levels import TENANTS
 from master import tables as names
 from master.state.transaction import Transaction
-from master.tables import Tables
 
 _QUOTA = struct.Struct(">BBQ2Q2q2Q")
 _RESERVATION = struct.Struct(">B2Q")

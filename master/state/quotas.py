@@ -19,13 +19,12 @@ from dfs.namespace.quotas import Use
 from dfs.namespace.records import NUMBER_END, Inode, key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
-from dfs.namespace.tables import INODES
+from dfs.namespace.tables import INODES, Tables
 from dfs.upgrade.levels import ACCESS_RULES
 from master import tables as names
 from master.state import _temporary_quotas, effects, quota_use, volumes
 from master.state.quota_use import Quota
 from master.state.transaction import Transaction
-from master.tables import Tables
 
 ESTIMATE_ERROR_BYTES = 4 << 20  # writes to chunks may use more than their client has reserved
 EXEMPT_PURPOSE = "erasure"  # of `master.own_client`; from level 19 on

@@ -56,7 +56,7 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.runtime import WriteBatch
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
@@ -79,7 +79,6 @@ from master.state.level import level_at_least
 from master.state.quota_use import without_promises
 from master.state.records import Chunk, Counters, Orphan, OrphanKind
 from master.state.transaction import Transaction
-from master.tables import Tables
 
 RECOVERING_KEY = b"recovering"
 WRITABLE_KEY = b"writable from"

@@ -24,14 +24,14 @@ from dfs.messages.remains import DropRemains
 from dfs.namespace.locks import EVERY_LOCK, Locks, exclude
 from dfs.namespace.quotas import Use
 from dfs.namespace.records import decode_blob, encode_blob, key, key2, key_number, range_of
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, decode, decode_as, encode
 from master.state import credentials, quota_use, reservations, sessions
 from master.state.commands import EndSession
 from master.state.mirror import records as mirror
 from master.state.records import SessionRecord
 from master.state.transaction import Transaction
-from master.tables import ANSWERS, ROOMS, SETTINGS, Tables
+from master.tables import ANSWERS, ROOMS, SETTINGS
 
 PREFIX = b"remains "
 EXPECTED, REMAINS, INHERITANCE = PREFIX + b"w", PREFIX + b"r", PREFIX + b"i"

@@ -16,13 +16,13 @@ from dfs.messages.operations import DropReplicas
 from dfs.namespace import extents
 from dfs.namespace.records import key, key2
 from dfs.namespace.refusals import check_regular
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.state import chunkmap, records, registry
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
 from master.state.records import Chunk
 from master.state.references import note_deletion
 from master.state.transaction import Transaction
-from master.tables import Tables
 
 LOSSES_MAX = 2**32 - 1
 

@@ -20,12 +20,12 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
 from dfs.namespace.records import decode_blob, encode_blob, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, decode_as, encode
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.numbers import must_be_left, take_numbers
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 PREFIX = b"reserved "
 # Of a shard's inode numbers. Beyond it the leader numbers each new inode of a credential, so that

@@ -5,9 +5,10 @@ from __future__ import annotations
 from dfs.messages.common import Done
 from dfs.messages.search import ExpectSearch
 from dfs.namespace.records import FORMAT
+from dfs.namespace.tables import Tables
 from dfs.upgrade.levels import OFFICE
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 EXPECTED = b"search"
 

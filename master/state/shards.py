@@ -22,11 +22,11 @@ from dfs.messages.common import Done
 from dfs.messages.shards import Junction, PutShard, Shards
 from dfs.namespace import flags, shard_inodes
 from dfs.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import decode_as, encode
 from dfs.upgrade.levels import LEVELS, SHARDS
 from master.state.records import decode_number, encode_number
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 if TYPE_CHECKING:
     from master.state.transaction import Transaction

@@ -45,7 +45,7 @@ from dfs.namespace.records import (
     key_number,
 )
 from dfs.namespace.refusals import refusal
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.upgrade import levels
 from dfs.upgrade.levels import MIRROR, OWN_UNDOS, REWIND, SYNC
 from master.state import _alerts, _occasions, evictions, feed
@@ -61,7 +61,7 @@ from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 LEVEL = levels.HISTORY  # from here on there are snapshots
 SNAPSHOTS_MAX = 10_000

@@ -19,13 +19,13 @@ from dfs.messages.classes import NEVER, STANDARD_AFTER_S, TOO_EARLY, StorageClas
 from dfs.messages.common import Done
 from dfs.namespace.records import decode_blob, encode_blob, key
 from dfs.namespace.storage_classes import KEY_SHIFT, NUMBER_END, key_of
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import Message, decode_as, encode
 from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from master.state.level import level_at_least
 from master.state.pack_commands import PutClass
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 M = TypeVar("M", bound=Message)
 

@@ -18,11 +18,11 @@ from dfs.messages.metadata import Answer, Numbered
 from dfs.namespace import shard_inodes
 from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
 from dfs.namespace.rows import Rows
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.state import records, shards
 from master.state.level import level_of
 from master.state.records import Counters, Orphan, SessionRecord
-from master.tables import Tables
 
 # Has an operation performed, and returns its answer. It must change nothing else of the state (C7).
 Observer = Callable[["Transaction", Callable[[Numbered], Answer], Numbered], Answer]

@@ -23,8 +23,8 @@ from typing import NamedTuple
 
 from dfs.layout import BLOCK_BYTES
 from dfs.namespace.records import FORMAT, Inode, encode_blob, fields_of, key, key_number
-from dfs.namespace.tables import CONTENTS
-from master.tables import SETTINGS, Tables
+from dfs.namespace.tables import CONTENTS, Tables
+from master.tables import SETTINGS
 
 SHARES, BY_USER = b"lost o", b"lost u"
 LIMITED_USERS = 1 << 32

@@ -15,12 +15,12 @@ from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rights import check_volume_place
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master.state import credentials, quota_use, snapshots, volume_holds, volumes
 from master.state.mirror.records import must_be_writable
 from master.state.past import AsOf, is_named
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 
 def set_volume(transaction: Transaction, command: SetVolume) -> Done:

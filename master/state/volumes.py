@@ -21,14 +21,14 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.volumes import Volume
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key
-from dfs.namespace.tables import INODES, Readable
+from dfs.namespace.tables import INODES, Readable, Tables
 from dfs.rpc.codec import decode_as, encode
 from dfs.upgrade.levels import QUOTA_RENAMES, TENANTS
 from master.state.level import level_at_least
 from master.state.quota_use import Quota
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
-from master.tables import QUOTAS, SETTINGS, Tables
+from master.tables import QUOTAS, SETTINGS
 
 VOLUMES = b"volume v"
 KEPT = b"volume k"

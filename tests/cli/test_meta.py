@@ -67,12 +67,13 @@ def test_dumps_are_listed_and_fetched_by_name(dfs: Dfs, tmp_path: Path) -> None:
     (master,) = dfs.json("meta", "dumps")
     names = [about["name"] for about in master["dumps"]]
     asked = [name for name in names if name.startswith("asked-")][-1]
-    assert dfs("meta", "dump", tmp_path / "again", "--snapshot", asked) == 0
-    assert (tmp_path / "again").read_bytes() == (tmp_path / "new").read_bytes()
+    assert dfs("meta", "dump", tmp_path / "again", "--snapshot", asked) == 2
+    assert "is called `--name` now" in dfs.err
     assert dfs("meta", "dump", tmp_path / "named", "--name", asked) == 0
     assert (tmp_path / "named").read_bytes() == (tmp_path / "new").read_bytes()
-    assert any(asked in line for line in dfs.ok("meta", "snapshots"))
-    assert dfs("meta", "dump", tmp_path / "none", "--snapshot", "snapshot-x.dump") == 2
+    assert dfs("meta", "snapshots") == 2
+    assert "is called `dumps` now" in dfs.err
+    assert dfs("meta", "dump", tmp_path / "none", "--name", "snapshot-x.dump") == 2
     assert "has no dump" in dfs.err
     assert not (tmp_path / "none").exists()
 

@@ -12,7 +12,8 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from dfs.crypt.keys import Key
-from dfs.crypt.marks import CONFIG_NAME, looks_encrypted
+from dfs.crypt.marks import CONFIG_NAME
+from dfs.namespace.encrypted_names import looks_encrypted
 from tests.drive.shared_run import SharedRun
 from tests.drive.simulate import Run
 from tests.drive.users import PADDING

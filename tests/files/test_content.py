@@ -13,7 +13,7 @@ import trio
 
 from dfs.cli.files.cat import cat
 from dfs.client import snapshots
-from dfs.files.content import ChangedError
+from dfs.errors import ChangedError
 from dfs.files.encrypted import EncryptedError
 from dfs.http.connection import Request, Response
 from dfs.library.cluster_side import ClusterSide, ClusterSource

@@ -18,7 +18,7 @@ from dfs.files._walk import Walk, bottom_up
 from dfs.gateway.accounts.team_folders import open_to_group
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Key
-from dfs.gateway.search.documents import IGNORE
+from dfs.gateway.search._tags import IGNORE
 from dfs.library import cluster_history
 from dfs.library.cluster import ClusterBackend
 from dfs.messages.common import ROOT

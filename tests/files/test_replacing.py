@@ -9,13 +9,14 @@ import pytest
 import trio
 
 from dfs.files.inheritance import take_after
-from dfs.files.user_files import HIDDEN, Files
+from dfs.files.user_files import Files
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.web.gateway import Gateway
 from dfs.library.cluster_side import ClusterSide
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr, Unlink
 from dfs.namespace import acls
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES
 from dfs.runtime import Env

@@ -26,10 +26,11 @@ from dfs.messages.common import Attributes
 from dfs.runtime import Clock
 from dfs.runtime.real import RealEnv
 from fuse import mountpoints
-from fuse.command import mount, umount
+from fuse.command import mount
 from fuse.invalidation import InvalidateInode, InvalidateName
 from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from fuse.processes import identity_of
+from fuse.unmounting import umount
 from fuse.xattrs import MOUNT_NAME
 from tests.conftest import ExpectedLogs
 from tests.disks import rig

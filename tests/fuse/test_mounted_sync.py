@@ -15,7 +15,8 @@ import pytest
 from click.testing import CliRunner
 
 from fuse import mountpoints
-from fuse.command import mount, sync, umount
+from fuse.command import mount
+from fuse.unmounting import sync, umount
 from tests.fuse.processes import MountProcess, mount_process
 from tests.support.syscalls import RWF_DSYNC, opened, pwrite_with, refused
 from tests.waiting import until

@@ -13,7 +13,7 @@ from prometheus_client import generate_latest
 
 from chunkserver.packs.reader import PackReader
 from chunkserver.packs.storage import PackStorage
-from dfs.admin.health import State
+from dfs.admin.findings import State
 from dfs.client import snapshots
 from dfs.errors import Failure
 from dfs.gateway.s3.store import encryption

@@ -104,7 +104,7 @@ def test_a_file_that_is_collected_in_the_connections_thread_is_written(fs, here)
 
 def test_importing_dfs_loads_no_library():
     code = "import sys, dfs; print([m for m in sys.modules if m.startswith(('dfs.', 'trio'))])"
-    assert subprocess.check_output([sys.executable, "-c", code]) == b"['dfs.aliases']\n"
+    assert subprocess.check_output([sys.executable, "-c", code]) == b"['dfs.fuse_finder']\n"
 
 
 def test_ctrl_c_in_a_write_is_not_turned_into_an_os_error(fs, here):

@@ -12,7 +12,8 @@ from typing import Any
 import trio
 
 from chunkserver.server import ChunkServer
-from dfs.admin.health import Health, State, judge
+from dfs.admin.findings import Health, State
+from dfs.admin.health import judge
 from dfs.client import open_client
 from dfs.client.masters.direct_queries import ask_patiently
 from dfs.config import Chunkserver, Client, Master

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.admin.health import Health, State
+from dfs.admin.findings import Health, State
 from dfs.client import classes
 from dfs.config import MasterLimits
 from dfs.kms.wrapped import FORMAT, WrappedKey, key_file_text

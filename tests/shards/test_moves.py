@@ -17,7 +17,6 @@ from dfs.client.shards.places import Places
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.files.content import transfer
-from dfs.gateway.web.dav.safe_saves import VACATED
 from dfs.messages import operations as ops
 from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
@@ -26,6 +25,7 @@ from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import SetKeep
 from dfs.moves import comparing, leftovers, steps
 from dfs.moves.copying import ShardCopier
+from dfs.namespace._vacated import VACATED
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.shard_inodes import shard_of
 from master.erasure.removal import Removal

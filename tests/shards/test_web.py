@@ -14,7 +14,7 @@ from dfs.client.shards.volume_index import VolumeIndex
 from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
 from dfs.gateway.search import process
-from dfs.gateway.search.documents import IGNORE
+from dfs.gateway.search._tags import IGNORE
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.web import move_by_copy
 from dfs.gateway.web.editing.saver import Saver

@@ -15,11 +15,12 @@ from chunkserver.disk._group_commit import GroupCommit, NewReplica
 from chunkserver.disk._header_index import SLOT_BYTES
 from chunkserver.disk._indexing import update_index
 from chunkserver.disk.blocks import Blocks
+from chunkserver.disk.changes import Part
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import new_header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.incoming import IncomingReplicas
-from chunkserver.disk.store import Part, Store
+from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
 from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure

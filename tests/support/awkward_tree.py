@@ -5,7 +5,7 @@ from __future__ import annotations
 from dfs.client import classes
 from dfs.crypt.marks import MARK, MARK_VALUE
 from dfs.files.user_files import Files
-from dfs.gateway.search.documents import IGNORE
+from dfs.gateway.search._tags import IGNORE
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, MakeSymlink, SetAttributes, SetXattr

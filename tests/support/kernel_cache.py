@@ -81,7 +81,7 @@ class Sender:
 
 def pages_of(handles, sender=None, clock=None, *, kernel_drops=True) -> Pages:
     files = CachedFiles(Notices(clock or RealClock(), sender or Sender()))
-    return Pages(handles, None, kernel_drops=kernel_drops, files=files)
+    return Pages(handles, files, kernel_drops=kernel_drops)
 
 
 async def told_of_a_file(

@@ -15,7 +15,7 @@ from botocore.credentials import Credentials
 from dfs.gateway.s3.auth._key_ring import Limits
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.s3.http import Request, Response
+from dfs.http.connection import Request, Response
 from tests.gateway.s3.requests import HOST, anonymous, signed
 from tests.gateway.s3.simulated import whole
 

@@ -23,9 +23,10 @@ from urllib.parse import quote_plus
 import trio
 
 from chunkserver.packs.bucket import BucketSettings
+from dfs.errors import Refusal
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth import sigv4
-from dfs.http.connection import Refusal, Request, Response
+from dfs.http.connection import Request, Response
 from dfs.http.ranges import byte_range
 from dfs.http.server import Server
 from dfs.runtime import Env

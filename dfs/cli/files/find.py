@@ -9,11 +9,12 @@ import click
 
 from dfs.cli import output
 from dfs.cli.files.ls import Row, as_dict
-from dfs.cli.files.walk import Visited, walk
+from dfs.cli.files.walk import walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import text_of
+from dfs.library.trees import Visited
 from dfs.namespace.paths import base_name
 
 _KINDS = {

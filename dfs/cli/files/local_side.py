@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from dfs.cli.files._local_metadata import HAS_XATTRS as HAS_XATTRS
 from dfs.cli.files._local_metadata import (
+    HAS_XATTRS,
     apply_permissions,
     read_xattrs,
     set_xattr,

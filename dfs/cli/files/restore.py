@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dfs.cli import output
-from dfs.cli._times import time_ns as time_ns
+from dfs.cli._times import time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
 from dfs.cli.files.plain_names import keep_out_plain
@@ -141,13 +141,6 @@ async def _restore_on_gateway(session: WebSession, paths: tuple[str, ...], optio
         with outcome.attempt():
             await session.fs.restore_to(path, options.id, directory, replace=False)
     return outcome.exit_code()
-
-
-async def restore_all(
-    session: CommandSession, paths: tuple[str, ...], id: int | None, into: str | None
-) -> int:
-    """Bring back each path."""
-    return await restore_paths(session, paths, Options(id, into))
 
 
 async def restore_paths(session: CommandSession, paths: tuple[str, ...], options: Options) -> int:

@@ -10,12 +10,11 @@ import click
 
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
-from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
+from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure, os_failure, printable, quoted
 
 if TYPE_CHECKING:
-    from dfs.client.tree import Place
-    from dfs.messages.common import Attributes
+    pass
 
 
 @click.command("rm")
@@ -44,10 +43,3 @@ async def remove_all(
             hint = os_failure(errno.EISDIR, f"{quoted(path)} (-r removes directories)")
             outcome.fail(hint if error.errno == errno.EISDIR and not recursive else error)
     return outcome.exit_code()
-
-
-async def remove_tree(
-    session: CommandSession, place: Place, found: Attributes, outcome: Outcome
-) -> None:
-    """Remove a directory and everything below it. Retired: only older programs call it."""
-    await session.fs.remove_tree(place, found, outcome)

@@ -7,14 +7,10 @@ import os
 import click
 
 from dfs.cli import output
+from dfs.cli._times import time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
-from dfs.cli.files.restore import restore_all as restore_all
-from dfs.cli.files.restore import restore_command as restore_command
-from dfs.cli.files.restore import time_ns
-from dfs.cli.files.version_tables import as_dict as as_dict
-from dfs.cli.files.version_tables import as_row as as_row
-from dfs.cli.files.version_tables import as_table as as_table
+from dfs.cli.files.restore import restore_command
 from dfs.cli.files.version_tables import show as show
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster, the_root

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import FileSession
 from dfs.library import trees
-from dfs.library.trees import Visited as Visited
+from dfs.library.trees import Visited
 
 
 def walk(session: FileSession, start: bytes, outcome: Outcome) -> AsyncIterator[Visited]:

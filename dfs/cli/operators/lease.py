@@ -5,8 +5,9 @@ from __future__ import annotations
 import click
 
 from dfs.admin.overview import ask
+from dfs.admin.sessions import sessions
 from dfs.cli import output
-from dfs.cli.operators.lease_tables import lease_report, leases_as_dict, sessions
+from dfs.cli.operators.lease_tables import lease_report, leases_as_dict
 from dfs.cli.operators.lock_tables import lock_report, locks_as_dict
 from dfs.cli.target import CommandSession, in_each_shard
 from dfs.messages.locks import GetLocks

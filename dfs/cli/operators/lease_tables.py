@@ -12,9 +12,6 @@ from typing import Any
 
 import msgspec
 
-from dfs.admin.sessions import all_sessions as all_sessions
-from dfs.admin.sessions import drop as drop
-from dfs.admin.sessions import sessions as sessions
 from dfs.cli import output
 from dfs.cli.output import counted, duration
 from dfs.errors import Code, Failure, printable

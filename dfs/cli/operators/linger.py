@@ -22,10 +22,10 @@ import trio
 
 from dfs import config
 from dfs.admin.chunkservers import count_machines
+from dfs.admin.sessions import all_sessions
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
-from dfs.cli.operators.lease_tables import all_sessions
 from dfs.client import Client, open_client
 from dfs.client.shards.clients import with_each
 from dfs.errors import Code, Failure

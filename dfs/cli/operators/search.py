@@ -15,7 +15,7 @@ import click
 import trio
 from msgspec.structs import asdict
 
-from dfs._search_query import PAGE_MAX, Condition, SearchQuery
+from dfs._search_query import KINDS, PAGE_MAX, Condition, SearchQuery
 from dfs.cli import output
 from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
@@ -34,7 +34,7 @@ from dfs.client.tree import naming
 from dfs.config import text_file, units
 from dfs.errors import Code, Failure, ignoring, os_failure, printable
 from dfs.gateway.common.rights import Node
-from dfs.gateway.search.finding import KINDS, Wanted
+from dfs.gateway.search.finding import Wanted
 from dfs.library._cluster_search import ClusterSearch
 from dfs.messages.operations import RemoveXattr, SetXattr
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchStatus
@@ -284,7 +284,7 @@ async def status_command(session: CommandSession, as_json: bool) -> int:
 @click.option("--undo", is_flag=True, help="Index it again.")
 async def ignore_command(session: CommandSession, directory: str, undo: bool) -> None:
     """Keep a directory and all below it out of the index."""
-    from dfs.gateway.search.documents import IGNORE
+    from dfs.gateway.search._tags import IGNORE
 
     path = await in_cluster(session, directory)
     found, caller = await session.tree.find(path), session.caller

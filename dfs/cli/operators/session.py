@@ -7,16 +7,10 @@ import sys
 
 import click
 
+from dfs.admin.sessions import drop, sessions
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators.lease_tables import (
-    drop,
-    find,
-    session_as_dict,
-    session_table,
-    sessions,
-    what_is_lost,
-)
+from dfs.cli.operators.lease_tables import find, session_as_dict, session_table, what_is_lost
 from dfs.cli.target import CommandSession, Target, all_shards_option, in_each_shard, shard_options
 from dfs.errors import printable
 

@@ -13,7 +13,7 @@ import click
 import trio
 
 from dfs.admin import _durability, chunkservers, reserves
-from dfs.admin.health import Health, State
+from dfs.admin.findings import Health, State
 from dfs.admin.shard_health import ByShard, ask_shards, judge_shard, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit

@@ -13,7 +13,7 @@ import click
 
 from dfs.admin import _durability, chunkservers, reserves
 from dfs.admin.chunkservers import Chunkserver
-from dfs.admin.health import Finding, Health, State
+from dfs.admin.findings import Finding, Health, State
 from dfs.admin.shard_health import ByShard
 from dfs.cli import output
 from dfs.cli.operators import shard

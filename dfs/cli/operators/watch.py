@@ -22,7 +22,7 @@ from urllib.parse import quote, unquote
 import trio
 
 from dfs import config
-from dfs.admin.health import Health, State
+from dfs.admin.findings import Health, State
 from dfs.admin.shard_health import ByShard, ask_shards, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit

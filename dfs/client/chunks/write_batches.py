@@ -34,7 +34,6 @@ from dfs.upgrade.levels import HARDWARE, SPEED
 log = logging.getLogger(__name__)
 
 GATHER_S = 0.1
-SILENCE_S = 0.5  # unused; a released name
 _IN_FLIGHT = 4  # batches to the same servers, from which on further ones wait
 PAUSE_MIN_S = 1.0
 PAUSE_MAX_S = 600.0

@@ -28,7 +28,6 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks import overlays
 from dfs.client.disk_cache import format as formats
 from dfs.client.disk_cache import validation
-from dfs.client.disk_cache._health import AVOID_MIN_S
 from dfs.client.disk_cache.format import CHECKSUM_BYTES, UNFROZEN, Entry
 from dfs.client.disk_cache.updater import Updater
 from dfs.client.disk_cache.validation import TableFetcher
@@ -43,7 +42,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-AVOID_S = AVOID_MIN_S  # for at least so long a sick disk is not used
 ERASED_MAX = 1024  # chunks in one batch
 
 

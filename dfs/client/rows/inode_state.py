@@ -14,7 +14,7 @@ but has uncommitted changes, is released as well.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import InitVar, dataclass
+from dataclasses import dataclass
 from enum import Enum
 
 import trio
@@ -66,7 +66,6 @@ class InodeState:
     # Recalls that wait until caches (a kernel's) have invalidated the inode. Until then it counts
     # as leased, though no row of it may be held any more.
     invalidating: int = 0
-    is_new: InitVar[bool] = False  # ignored; older programs pass it
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
     proof: bytes = b""  # of its ownership, if a new leader needs one: see `Rows`

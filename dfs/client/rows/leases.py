@@ -25,12 +25,10 @@ from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
 from dfs.client.rows import _reports
-from dfs.client.rows._cluster_time import SET_BACK_NS as SET_BACK_NS
 from dfs.client.rows._cluster_time import ClusterTime
 from dfs.client.rows._file_users import FileUser, LeaseWaits
 from dfs.client.rows._idle_ownership import IdleOwnership
 from dfs.client.rows._kept_names import KeptNames
-from dfs.client.rows._turns import HANDED_OVER_PART as HANDED_OVER_PART
 from dfs.client.rows._turns import Turns
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.dependent_caches import Caches, NoCaches

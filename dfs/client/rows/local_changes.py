@@ -75,7 +75,6 @@ _FOR_THE_LEADER = (
 )
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
 SERIES_NS = 10**9  # after an rmdir, removals count as that of a tree for so long
-REMOVED_NEXT = 128  # not used any more
 
 
 class _Kind(NamedTuple):

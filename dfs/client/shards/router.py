@@ -28,7 +28,7 @@ from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.opening import open_client
 from dfs.client.rows.dependent_caches import Caches
 from dfs.client.shards import _closed_past, _discarded, copy_moves, crossings, isolation
-from dfs.client.shards._routing import subject_of as subject_of
+from dfs.client.shards._routing import subject_of
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
 from dfs.client.shards.removals import RemovalOrder
@@ -365,7 +365,7 @@ class Router(Client):
         self._changed_at[client.shard] = self.shared.env.clock.monotonic()
         return client
 
-    async def perform(self, operation: Operation, *, session: Steps | int | None = None) -> Answer:
+    async def perform(self, operation: Operation, *, session: Steps | None = None) -> Answer:
         try:
             if self._routes or self._removals.copies_within_shards:
                 return await self._perform_in_shard(operation, session)
@@ -378,7 +378,7 @@ class Router(Client):
                     await copy_moves.report(self, operation)
             raise
 
-    async def _perform_in_shard(self, operation: Operation, session: Steps | int | None) -> Answer:
+    async def _perform_in_shard(self, operation: Operation, session: Steps | None) -> Answer:
         first, *others = named(operation)
         if any(shard_of(inode) != shard_of(first) for inode in others):
             raise _across_shards(

@@ -15,8 +15,6 @@ import math
 from collections import OrderedDict
 from typing import Protocol
 
-from dfs.http.proxies import network_of as network_of
-
 KEPT = 100_000
 PAUSE_MAX_S = 60.0
 DOUBLINGS = 10  # more wrong attempts than these beyond the free ones are not remembered

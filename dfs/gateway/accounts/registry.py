@@ -16,7 +16,7 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files._records.upkeep import Records
 from dfs.files.documents import Documents
-from dfs.files.user_files import HIDDEN, Files
+from dfs.files.user_files import Files
 from dfs.gateway.accounts.accounts import NUMBERS_FOLDER, Account, Accounts, Role
 from dfs.gateway.accounts.favourites import Favourites
 from dfs.gateway.accounts.groups import Group
@@ -26,6 +26,7 @@ from dfs.gateway.accounts.shares import Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Env
 

@@ -23,7 +23,7 @@ from dfs.client.paging import Pages
 from dfs.client.tree import require
 from dfs.errors import NO_SNAPSHOT, Failure, ignoring, os_failure
 from dfs.files.identities import IdentityFinder
-from dfs.files.user_files import HIDDEN, is_errno, stamp_of
+from dfs.files.user_files import is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.names import GetNames, Names
@@ -31,6 +31,7 @@ from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
 from dfs.namespace import saves
 from dfs.namespace._program_names import document_of
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.shard_inodes import shard_of

@@ -27,13 +27,14 @@ from dfs.client.shards.places import names_of
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.identities import IdentityFinder
-from dfs.files.user_files import CHANGE, HIDDEN
+from dfs.files.user_files import CHANGE
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.flags import STAND_IN
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
 T = TypeVar("T")

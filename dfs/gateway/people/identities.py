@@ -27,11 +27,11 @@ from dfs.gateway.people.claims import (
     PROFILE,
     Claims,
     group_claim_names,
+    groups_in,
     has_too_many_groups,
     name_stem,
     trusted_email,
 )
-from dfs.gateway.people.claims import groups_in as groups_in
 from dfs.gateway.people.management import ENABLED, People
 from dfs.gateway.people.open_id import SKEW_S, OpenId, RefusedError, UnconfirmedError, Vouched
 from dfs.gateway.people.providers import Identity, Provider, name_of

@@ -22,8 +22,7 @@ from joserfc.jwk import KeySet
 
 from dfs.errors import Code, Failure, printable
 from dfs.gateway.people import _tokens
-from dfs.gateway.people.claims import Claims as Claims
-from dfs.gateway.people.claims import has_too_many_groups
+from dfs.gateway.people.claims import Claims, has_too_many_groups
 from dfs.gateway.people.providers import Provider
 from dfs.http import json_client
 from dfs.runtime import Env
@@ -213,10 +212,6 @@ class OpenId:
     async def refresh(self, provider: Provider, token: str) -> Claims:
         """Return new tokens. The old one may be used up then."""
         return await self._tokens(provider, {"grant_type": "refresh_token", "refresh_token": token})
-
-    async def claims_after(self, provider: Provider, tokens: Claims, subject: str) -> Claims | None:
-        """Return what the provider says of the person after a `refresh`, if anything."""
-        return (await self.vouched_after(provider, tokens, subject)).claims
 
     async def vouched_after(self, provider: Provider, tokens: Claims, subject: str) -> Vouched:
         """Userinfo counts before the ID token, which may repeat the claims of the login."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 import errno
 
 from dfs.daemon.memory_budget import OverloadedError
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, Refusal
 from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
-from dfs.http.connection import Refusal
 
 _STATUS = {
     "AccessDenied": 403,

@@ -28,7 +28,6 @@ from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.auth.sigv4 import ChunkSigner
 from dfs.gateway.s3.errors import S3Error, of_failure
-from dfs.gateway.s3.http import Request, Response
 from dfs.gateway.s3.meter import GatewayMeter
 from dfs.gateway.s3.store import non_utf8_keys
 from dfs.gateway.s3.store.buckets import Buckets
@@ -39,6 +38,7 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.uploads import Uploads
 from dfs.gateway.s3.store.versions import Versions
 from dfs.gateway.s3.times import http_time
+from dfs.http.connection import Request, Response
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

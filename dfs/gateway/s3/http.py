@@ -9,17 +9,12 @@ import h11
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.errors import S3Error
 from dfs.http import connection
-from dfs.http.connection import IDLE_S as IDLE_S
-from dfs.http.connection import PIECE_BYTES as PIECE_BYTES
-from dfs.http.connection import Body as Body
-from dfs.http.connection import Pieces as Pieces
-from dfs.http.connection import Request as Request
-from dfs.http.connection import Response as Response
-from dfs.http.connection import chunk
-from dfs.http.connection import head_of as head_of
-from dfs.http.connection import nothing as nothing
-from dfs.http.connection import number_in as number_in
-from dfs.http.connection import plain_head as plain_head
+from dfs.http.connection import (
+    Request,
+    Response,
+    chunk,
+    head_of,
+)
 
 STILL_S = 10.0  # seconds without an answer, after which keep-alive bytes are sent
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import logging
 
+from dfs.errors import Refusal
 from dfs.gateway.s3 import http, xml
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.gateway import Gateway
 from dfs.http import server
-from dfs.http.connection import Refusal, Request, Response
+from dfs.http.connection import Request, Response
 from dfs.http.proxies import Proxies
-from dfs.http.server import CONNECTIONS_MAX as CONNECTIONS_MAX
-from dfs.http.server import WATCH_S as WATCH_S
+from dfs.http.server import CONNECTIONS_MAX
 from dfs.http.tls import Certificate
 from dfs.runtime import Env
 

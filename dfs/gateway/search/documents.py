@@ -22,8 +22,7 @@ from dfs.files.user_files import Files, attribute_of, is_errno
 from dfs.gateway.common.media_types import kinds_of, type_of
 from dfs.gateway.search import words
 from dfs.gateway.search._recency import arrived_ns
-from dfs.gateway.search._tags import IGNORE as IGNORE
-from dfs.gateway.search._tags import Tags, read_tags
+from dfs.gateway.search._tags import IGNORE, Tags, read_tags
 from dfs.gateway.search.engine import Document
 from dfs.gateway.search.folders import Folder, inside
 from dfs.gateway.workers import extraction

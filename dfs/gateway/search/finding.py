@@ -23,8 +23,7 @@ from typing import NamedTuple
 import trio
 
 from dfs._parallel import for_each
-from dfs._search_query import KINDS as KINDS
-from dfs._search_query import QUESTION_MAX as QUESTION_MAX
+from dfs._search_query import QUESTION_MAX
 from dfs.client import Client, _services
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.volume_index import VolumeIndex

@@ -29,7 +29,6 @@ from dfs._parallel import for_each
 from dfs.client import Client, _services
 from dfs.errors import ChangedError, Code, Failure, ignoring
 from dfs.files.documents import Documents
-from dfs.files.user_files import HIDDEN
 from dfs.gateway.common.encrypted_folders import is_marked
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.search.cleaning import Cleaning
@@ -42,6 +41,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.queries import Listed
 from dfs.periodic import Periodic
 

@@ -167,11 +167,6 @@ def has_too_many_terms(question: str) -> bool:
     return len(_TERM.findall(question)) > TERMS_MAX
 
 
-def name_parts(question: str) -> list[str]:
-    """Return the parts of `name_forms` as they were typed, folded."""
-    return [part[0] for part in name_forms(question)]
-
-
 def name_terms(question: str) -> list[Term]:
     """Return the terms that find these parts among trigrams."""
     terms = []

@@ -11,7 +11,8 @@ from urllib.parse import quote
 from dfs.client import OpenFile
 from dfs.files.content import Version
 from dfs.files.user_files import Files
-from dfs.gateway.web.api.schemas import etag_of, text_of, type_of
+from dfs.gateway.common.media_types import type_of
+from dfs.gateway.web.api.schemas import etag_of, text_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import Conditions, range_of
 from dfs.gateway.web.errors import WebError

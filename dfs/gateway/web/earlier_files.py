@@ -17,8 +17,9 @@ from msgspec import Struct
 from dfs.daemon import memory_budget
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.common.history import History, InSnapshot, Version, right_to_history
+from dfs.gateway.common.media_types import Kind, kind_of
 from dfs.gateway.common.rights import Node, check_name
-from dfs.gateway.web.api.schemas import Kind, claimed_for, kind_of, text_of, time_of
+from dfs.gateway.web.api.schemas import claimed_for, text_of, time_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import not_found
 from dfs.messages.common import Attributes

@@ -6,12 +6,11 @@ import errno
 import logging
 
 from dfs.daemon.memory_budget import OverloadedError
-from dfs.errors import ONLY_S3, Code, Failure
+from dfs.errors import ONLY_S3, Code, Failure, Refusal
 from dfs.files.encrypted import EncryptedError
 from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
 from dfs.gateway.workers.pool import MissingLibraryError
-from dfs.http.connection import Refusal
 from dfs.http.server import OVERLOADED
 
 log = logging.getLogger(__name__)

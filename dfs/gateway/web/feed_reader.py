@@ -18,7 +18,6 @@ import trio
 from dfs.client import Client
 from dfs.client.feed import Cursor
 from dfs.client.shards import places
-from dfs.files.user_files import HIDDEN
 from dfs.gateway.common.ancestors import DEPTH_MAX, REMEMBERED, Ancestry, AncestryFinder
 from dfs.layout import ROOT_INODE
 from dfs.lru import LruCache
@@ -26,6 +25,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
@@ -111,15 +111,6 @@ class Feed:
         last = (await self.end()).number if waits else 0
         reply = await self._ask(GetChanges(0, last, waits))
         return Cursor(reply.feed, reply.number), reply.repairs
-
-    async def wait_past(self, cursor: Cursor) -> Cursor:
-        """Wait until there are changes after the cursor, and return it. Raises STALE_VERSION.
-
-        It is for a single reader. Requests wait in `dfs.gateway.web.waiting`.
-        """
-        while (await self.awaited(cursor)).end == cursor:
-            await self._clock.sleep(POLL_S)
-        return cursor
 
     async def after(self, cursor: Cursor) -> Page:
         """Return the next changes. Raises STALE_VERSION for a cursor that is too old."""

@@ -11,9 +11,7 @@ import trio
 from dfs.daemon import memory_budget
 from dfs.errors import os_failure
 from dfs.files.user_files import listed
-from dfs.gateway.common.rights import ENDING_MAX_BYTES as ENDING_MAX_BYTES
 from dfs.gateway.common.rights import Node
-from dfs.gateway.common.rights import numbered as numbered
 from dfs.gateway.web.call import Call, number_of
 from dfs.gateway.web.errors import WebError, not_found
 from dfs.namespace.flags import check_not_junction

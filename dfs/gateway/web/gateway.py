@@ -11,7 +11,7 @@ from email.utils import formatdate
 
 from dfs.client import Client, origin
 from dfs.client.shards.isolation import one_request
-from dfs.errors import Failure
+from dfs.errors import Failure, Refusal
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.common.mirror import must_be_current, must_be_source, unless_behind
@@ -25,7 +25,7 @@ from dfs.gateway.web.pages import render
 from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.routes import ROUTES, Router
 from dfs.http import server
-from dfs.http.connection import Refusal, Request, Response
+from dfs.http.connection import Request, Response
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
 from dfs.runtime import Env

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from dfs.audit.events import EventSender
 from dfs.client import _services
 from dfs.daemon import memory_budget
-from dfs.errors import Failure
+from dfs.errors import Failure, Refusal
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import earlier_files, errors
@@ -26,7 +26,6 @@ from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import by_meant_name
 from dfs.gateway.web.job_steps import Work
 from dfs.gateway.web.jobs import FAILED_MAX, SILENT_NS, Failed, Job, Order, Record, Result
-from dfs.http.connection import Refusal
 from dfs.messages.audit import EVENTS_MAX
 from dfs.namespace.permissions import READ
 from dfs.runtime import Env

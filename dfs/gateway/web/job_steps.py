@@ -24,12 +24,11 @@ from dfs.files.copying import Copier
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
 from dfs.gateway.common.history import History, InTrash, Version
-from dfs.gateway.common.rights import Node, first_allowed
+from dfs.gateway.common.rights import Node, first_allowed, numbered
 from dfs.gateway.web import earlier_files, move_by_copy, team_moves
 from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.folders import numbered
 from dfs.gateway.web.jobs import Claim, OnConflict, Result
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Keep, Rename

@@ -16,11 +16,11 @@ from dfs.files.leftovers import Leftovers
 from dfs.files.replacing import FinalName, Namer, NewFile
 from dfs.files.user_files import CHANGE, Files
 from dfs.gateway.common.ancestors import Step
-from dfs.gateway.common.rights import Node, check_name, spellings
+from dfs.gateway.common.rights import Node, check_name, numbered, spellings
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import invalid
-from dfs.gateway.web.folders import must_be_folder, numbered
+from dfs.gateway.web.folders import must_be_folder
 from dfs.http.connection import FIRST_BYTES, Body
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import SetAttributes

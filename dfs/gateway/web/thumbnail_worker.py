@@ -10,9 +10,7 @@ import io
 import sys
 from typing import TYPE_CHECKING
 
-from dfs.gateway.workers.confinement import LIMITS as LIMITS
-from dfs.gateway.workers.confinement import NO_LIBHEIF, NO_SECCOMP
-from dfs.gateway.workers.confinement import confine as confine
+from dfs.gateway.workers.confinement import NO_LIBHEIF, NO_SECCOMP, confine
 
 if TYPE_CHECKING:
     from PIL import Image

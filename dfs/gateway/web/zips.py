@@ -21,18 +21,18 @@ import trio
 
 from dfs.client import origin
 from dfs.daemon import memory_budget
-from dfs.errors import Code, Failure
-from dfs.files.content import ChangedError, Version, claim_reading
+from dfs.errors import ChangedError, Code, Failure
+from dfs.files.content import Version, claim_reading
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.user_files import READ_BYTES
 from dfs.gateway.common.encrypted_folders import is_marked
-from dfs.gateway.common.rights import Node
+from dfs.gateway.common.rights import Node, numbered
 from dfs.gateway.web import zip_format
 from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import RETRY, WebError
-from dfs.gateway.web.folders import entries, numbered
+from dfs.gateway.web.folders import entries
 from dfs.gateway.web.zip_format import ZipEntry
 from dfs.http.connection import Response
 from dfs.layout import PATH_MAX_BYTES

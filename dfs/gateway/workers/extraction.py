@@ -23,9 +23,8 @@ from typing import Any
 
 import msgspec
 
-from dfs.gateway.workers.blocks import COLUMNS_MAX as COLUMNS_MAX
+from dfs.gateway.workers.blocks import COLUMNS_MAX, Block
 from dfs.gateway.workers.blocks import LETTERS_MAX as LETTERS_MAX
-from dfs.gateway.workers.blocks import Block as Block
 from dfs.gateway.workers.confinement import LIMITS, NO_SECCOMP, confine
 from dfs.gateway.workers.plain_text import decoded
 

@@ -14,10 +14,9 @@ from msgspec.structs import replace
 
 from dfs.messages._alerts import Alert
 from dfs.namespace.queries import find_inode
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master.history._places import ancestry, path_of
 from master.state import _alerts, audit, shards, snapshots
-from master.tables import Tables
 
 FOLDERS_MAX = 16
 

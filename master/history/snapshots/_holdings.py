@@ -17,11 +17,10 @@ import trio
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.namespace.records import Extent, Inode, key_number, range_of
-from dfs.namespace.tables import EXTENTS, INODES, Readable
+from dfs.namespace.tables import EXTENTS, INODES, Readable, Tables
 from master.state import past, queries, snapshots, trash_usage
 from master.state.references import freed_blocks
 from master.state.snapshots import Record
-from master.tables import Tables
 
 PAGE = 256  # rows that are read before other tasks get their turn
 

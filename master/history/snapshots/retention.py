@@ -89,12 +89,6 @@ class Retention:
     def _thinned_intervals(self) -> list[int]:
         return [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
 
-    def to_evict(self) -> tuple[Record, Eviction] | None:
-        """Return a snapshot that can go for a writer who lacks space, or None."""
-        reason = self._trash.shortage()
-        record = self.evictable(reason) if reason else None
-        return (record, reason) if record and reason else None
-
     def thins(self) -> bool:
         """Ask for thinning, since a volume would be blocked. Returns whether space is coming."""
         self._thinning_asked_at = self._clock.monotonic()

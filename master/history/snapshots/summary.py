@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dfs.messages.cluster import History
+from dfs.namespace.tables import Tables
 from master.state import evictions, snapshots, trash
-from master.tables import Tables
 
 
 def summary(tables: Tables, now_ns: int) -> History:

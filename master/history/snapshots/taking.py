@@ -44,6 +44,7 @@ from dfs._parallel import for_each
 from dfs.errors import Code, Failure
 from dfs.messages.common import Refused
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
+from dfs.namespace.tables import Tables
 from dfs.rpc import Connection
 from master.access.stalls import STALL_S
 from master.chunks.resync import Resync
@@ -54,7 +55,6 @@ from master.leases.size_recovery import STUCK_S
 from master.shared import Shared
 from master.state import credentials, queries, snapshots
 from master.state.commands import DropSnapshot, TakeSnapshot
-from master.tables import Tables
 
 log = logging.getLogger(__name__)
 

@@ -15,12 +15,12 @@ from functools import cache, partial
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.usage import TierUse
 from dfs.namespace.records import Inode
+from dfs.namespace.tables import Tables
 from master.packs._tiering import learning, ledgers, returning
 from master.state import _tiering_records as records
 from master.state import idleness, volumes
 from master.state._tiering_records import Heat
 from master.state.idleness import NS, grain_s
-from master.tables import Tables
 
 
 @dataclass(slots=True)

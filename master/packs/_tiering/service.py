@@ -19,6 +19,7 @@ from dfs.errors import Failure
 from dfs.messages.classes import StorageClass
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, key, key_number
+from dfs.namespace.tables import Tables
 from dfs.runtime.lock import Lock
 from dfs.upgrade.levels import TWO_WAY_TIERS
 from master.leases.leases import Leases
@@ -34,7 +35,7 @@ from master.state._tiering_records import DEMANDS, Demand, Heat, Ledger, PutUses
 from master.state.idleness import NS, grain_s, may_return
 from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 
 class Tiering:

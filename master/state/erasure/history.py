@@ -21,14 +21,14 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Readable
+from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Readable, Tables
 from master.state import past, snapshots
 from master.state.erasure import records
 from master.state.erasure.commands import BlankOldLists, EraseOldNames, EraseOldRows
 from master.state.past import INDEX, PAST, AsOf, Old, Past
 from master.state.references import refer
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 ROWS_MAX = 65536  # per command, whatever the command asks for
 _EMPTY_LIST = encode_blob(b"[]")

@@ -28,8 +28,8 @@ from dfs.namespace.records import (
     key_number,
 )
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import SYMLINKS, Readable
-from master.tables import SETTINGS, Tables
+from dfs.namespace.tables import SYMLINKS, Readable, Tables
+from master.tables import SETTINGS
 
 HOLDERS, IN_USE = b"identity h", b"identity on"
 _VERSION, _HOLDER = struct.Struct(">BQqQ?"), struct.Struct(">BQ")

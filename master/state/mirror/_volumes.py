@@ -19,13 +19,14 @@ from dfs.namespace.junctions import MOVED, UNUSABLE
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key
 from dfs.namespace.snapshot_inodes import INODE_END
+from dfs.namespace.tables import Tables
 from dfs.upgrade.levels import MIRRORED_VOLUMES
 from master.state import credentials, volume_borders, volume_holds, volumes
 from master.state.credential_commands import has_numbers_of_source
 from master.state.level import level_at_least
 from master.state.mirror.records import site_of
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 
 class VolumeFollower:

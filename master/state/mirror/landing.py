@@ -29,7 +29,7 @@ from dfs.namespace.records import Inode, decode_blob, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
-from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES
+from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Tables
 from dfs.upgrade.levels import CLOSED_PAST
 from master.state import effects, inode_classes, quota_use, trash
 from master.state.commands import WakeKept
@@ -39,7 +39,7 @@ from master.state.quota_use import Quota
 from master.state.transaction import Transaction
 from master.state.trash import heirs
 from master.state.trash.records import KEEPS
-from master.tables import QUOTAS, SETTINGS, Tables
+from master.tables import QUOTAS, SETTINGS
 
 _COUNTS = ("files_used", "bytes_used", "promised_files", "promised_bytes")
 

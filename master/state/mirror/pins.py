@@ -24,7 +24,6 @@ from master.state import effects, shards, volumes
 from master.state.mirror import records
 from master.state.transaction import Transaction
 
-FIRST_PIN, PIN_NUMBERS = pins(0).start, len(pins(0))  # in shard 0
 CHUNKS_MAX = 16_384  # that one command shares: 1 TiB
 
 

@@ -31,12 +31,12 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.mirror import NO_LINEAGE, Role, Site
 from dfs.namespace import site_rows
 from dfs.namespace.records import NUMBER_END, Extent, decode_blob, encode_blob, key, key_number
-from dfs.namespace.tables import EXTENTS, Readable
+from dfs.namespace.tables import EXTENTS, Readable, Tables
 from dfs.rpc.codec import Message
 from master.state.mirror.commands import Marked
 from master.state.records import decode_number, encode_number
 from master.state.storage_classes import decode_row
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 SITE, MARKS, RECEIVED, STAGED = b"mirror c", b"mirror k", b"mirror r", b"mirror s"
 FLAG, BY_SOURCE, BY_OWN = b"mirror f", b"mirror m", b"mirror o"

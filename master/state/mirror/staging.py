@@ -27,7 +27,7 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
 from dfs.namespace.snapshot_inodes import INODE_END
-from dfs.namespace.tables import DENTRIES, EXTENTS, INODES
+from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, Tables
 from master.state import chunks, past, quota_use, references, shards, snapshots, storage_classes
 from master.state.chunkmap import find_chunk
 from master.state.commands import DropSnapshot
@@ -36,7 +36,7 @@ from master.state.mirror.commands import PutMark, PutReceived, PutSite, SweepSta
 from master.state.records import encode_number
 from master.state.transaction import Transaction
 from master.state.trash.records import KEEPS
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 ROWS_MAX = 65536  # per command, whatever the command asks for
 

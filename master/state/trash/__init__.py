@@ -34,13 +34,11 @@ from master.state.trash.expiry import (
     wake_kept,
 )
 from master.state.trash.losses import (
-    BACKUP,
     BRIEF_MAX,
     BRIEF_NS,
     LEAST_NS,
     LEAST_REMOVED_NS,
     TIMES_AS_LONG,
-    VERSIONS_MAX,
     Entries,
     are_first_losses,
     follow,
@@ -78,6 +76,7 @@ from master.state.trash.records import (
     records_of,
     take_record,
 )
+from master.state.trash.versions import BACKUP, VERSIONS_MAX
 
 __all__ = [
     "BACKUP",

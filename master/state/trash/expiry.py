@@ -13,6 +13,7 @@ from dfs.messages.common import Done
 from dfs.messages.trash import How
 from dfs.namespace.records import NUMBER_END, Inode, key, key_number
 from dfs.namespace.refusals import refusal
+from dfs.namespace.tables import Tables
 from master.state import evictions, name_ages
 from master.state.commands import EvictLost, ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
@@ -20,7 +21,7 @@ from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
 from master.state.trash import fates, openings, records, trees
 from master.state.trash.records import DAYS_MAX, KEEPS, LOOKS_AT, MANY, TREES_LEVEL, Lost, Note
-from master.tables import ORPHANS, SETTINGS, Tables
+from master.tables import ORPHANS, SETTINGS
 
 # Records that stand under a directory's number, and go with it.
 OF_DIRECTORY = (KEEPS, trees.REMOVALS, trees.RESTORED, trees.ARRIVALS, openings.OPENINGS)

@@ -26,11 +26,11 @@ import msgspec
 
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, encode_blob, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.namespace.tables import Readable, Tables
 from master.state import past
 from master.state.trash import openings, records
 from master.state.trash.openings import Barrier
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 FATES, PREDECESSORS, WAITING = b"heir f", b"heir p", b"heir w"
 BRANCHES_MAX = 16  # heirs and names of one inode. With more, its past is only for its owner

@@ -24,13 +24,12 @@ from dfs.messages.trash import How
 from dfs.namespace import saves
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
-from dfs.namespace.tables import DENTRIES, INODES, Readable
+from dfs.namespace.tables import DENTRIES, INODES, Readable, Tables
 from master.state import past, snapshots
 from master.state.copy_moves import Copy
 from master.state.trash import fates, openings, records
 from master.state.trash.fates import Fate, Left, Vacancy
 from master.state.trash.records import Found, Lost
-from master.tables import Tables
 
 
 class Loss(NamedTuple):

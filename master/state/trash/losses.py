@@ -43,7 +43,7 @@ from dfs.namespace.records import (
     range_of,
 )
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
+from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS, Tables
 from dfs.upgrade.levels import CLOSED_PAST, IDENTITY
 from master.state import copy_moves, name_ages, quota_use, trash_usage, volumes
 from master.state.commands import RestoreName
@@ -63,9 +63,8 @@ from master.state.trash.records import (
     Lost,
     of_name,
 )
-from master.state.trash.versions import BACKUP as BACKUP
-from master.state.trash.versions import VERSIONS_MAX as VERSIONS_MAX
-from master.tables import SETTINGS, Tables
+from master.state.trash.versions import BACKUP
+from master.tables import SETTINGS
 
 TIMES_AS_LONG = 24
 LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded

@@ -26,9 +26,9 @@ from dfs.namespace.permissions import EXECUTE, READ, still_allows
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import FORMAT, Inode, check_format, key, key_number
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import INODES, Readable
+from dfs.namespace.tables import INODES, Readable, Tables
 from master.state.trash import records
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 OPENINGS = b"lost p"
 BARRIERS_MAX = 8  # older ones are merged into one that admits nobody

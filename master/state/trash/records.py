@@ -45,11 +45,11 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
-from dfs.namespace.tables import DENTRIES, INODES, Readable
+from dfs.namespace.tables import DENTRIES, INODES, Readable, Tables
 from dfs.upgrade import levels
 from master.state import trash_usage, volumes
 from master.state.transaction import Transaction
-from master.tables import ORPHANS, SETTINGS, Tables
+from master.tables import ORPHANS, SETTINGS
 
 LEVEL = levels.HISTORY  # from here on there is a trash
 TREES_LEVEL = levels.RETENTION  # from here on it keeps removed trees whole, and has notes

@@ -30,12 +30,12 @@ from typing import NamedTuple
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import FORMAT, TIME_MIN_NS, Inode, fields_of, key, key_number
-from dfs.namespace.tables import INODES, Readable
+from dfs.namespace.tables import INODES, Readable, Tables
 from dfs.upgrade.levels import OWN_RETENTION
 from master.state.level import level_at_least
 from master.state.trash import records
 from master.state.trash.records import DAY_NS, Lost
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 PART_NS = 3600 * 10**9  # a name that may be part of a tree's removal is kept for so long at least
 RUN_GAP_NS = 10 * 10**9  # longer than a failover, which holds up a removal

@@ -22,14 +22,13 @@ from dfs.namespace import saves
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.rows import Changes
-from dfs.namespace.tables import DENTRIES, INODES
+from dfs.namespace.tables import DENTRIES, INODES, Tables
 from dfs.upgrade.levels import IDENTITY, LAST_DELETION
 from master.state import copy_moves
 from master.state.transaction import Transaction
 from master.state.trash import records, trees
 from master.state.trash.expiry import forget
 from master.state.trash.records import HIDDEN, TREES_LEVEL, Found, Lost, Origin, of_name
-from master.tables import Tables
 
 BACKUP = b"~"  # editors add this to the name of the old file while they write the new one
 VERSIONS_MAX = 256  # of one name; thinning leaves far fewer

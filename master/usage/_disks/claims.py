@@ -14,11 +14,11 @@ from dfs.chunk.bitmaps import ALL_BLOCKS
 from dfs.chunk.handles import HandleSet
 from dfs.namespace import extents
 from dfs.namespace.records import Extent, key_number
-from dfs.namespace.tables import EXTENTS
+from dfs.namespace.tables import EXTENTS, Tables
 from master.shared import Shared
 from master.state import past, queries, snapshots, trash
 from master.state.records import Chunk
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 from master.usage._disks.kinds import CLAIMANTS, Kind
 from master.usage.walking import walk
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import stat
 
 from dfs.cli.files.du import Sums
-from dfs.cli.files.walk import Visited
+from dfs.library.trees import Visited
 from dfs.messages.common import Attributes
 
 

@@ -8,7 +8,7 @@ import stat
 import pytest
 
 from dfs.cli.files.find import matches
-from dfs.cli.files.walk import Visited
+from dfs.library.trees import Visited
 from dfs.messages.common import Attributes
 from tests.cli.conftest import Dfs
 

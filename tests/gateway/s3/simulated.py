@@ -14,11 +14,11 @@ from dfs.gateway.common.election import Holder
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
 from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found
+from dfs.http.connection import Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from dfs.gateway.s3.auth import policy_conditions
+from dfs.gateway.s3.auth._policy import operators
 from dfs.gateway.s3.times import http_time, iso_time, seconds_of
 
 NEW_YEAR_S = 1_767_225_600  # 2026, in UTC
@@ -37,7 +37,7 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_times_without_a_zone_are_of_utc(text: str) -> None:
     assert seconds_of(text) == NEW_YEAR_S
     asked = {"DateEquals": {"aws:CurrentTime": text}}
-    assert policy_conditions.hold(asked, {"aws:currenttime": (str(NEW_YEAR_S),)})
+    assert operators.hold(asked, {"aws:currenttime": (str(NEW_YEAR_S),)})
 
 
 @pytest.mark.parametrize(
@@ -59,10 +59,10 @@ def test_any_time_that_is_taken_can_be_shown(text: str, shown: str) -> None:
 @pytest.mark.parametrize("number", [10, 10.0, "10", "+10", "1E1"])
 def test_numbers_are_equal_however_they_are_written(number: object) -> None:
     asked = {"NumericEquals": {"s3:max-keys": number}}
-    assert policy_conditions.hold(asked, {"s3:max-keys": ("10",)})
+    assert operators.hold(asked, {"s3:max-keys": ("10",)})
 
 
 @pytest.mark.parametrize("text", ["\u0661\u0660", "1_0", "nan", "", "9" * 5000])
 def test_what_is_no_plain_number_is_none(text: str) -> None:
     asked = {"NumericGreaterThan": {"s3:max-keys": 1}}
-    assert not policy_conditions.hold(asked, {"s3:max-keys": (text,)})
+    assert not operators.hold(asked, {"s3:max-keys": (text,)})

@@ -11,9 +11,10 @@ from dfs.gateway.common.election import Holder
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
-from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetAttributes
+from dfs.namespace.paths import HIDDEN
 from tests.conftest import ExpectedLogs
 from tests.gateway.s3.simulated import BUCKET, KEY, VERSIONED, Program, run
 from tests.simulation.cluster import Knobs

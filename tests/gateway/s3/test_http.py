@@ -11,10 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.client import OpenFile
+from dfs.files.user_files import READ_BYTES
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.http import IDLE_S, STILL_S, plain_head
-from dfs.gateway.s3.server import WATCH_S, Server
-from dfs.gateway.s3.store.files import READ_BYTES
+from dfs.gateway.s3.http import STILL_S
+from dfs.gateway.s3.server import Server
+from dfs.http.connection import IDLE_S, plain_head
+from dfs.http.server import WATCH_S
 from dfs.runtime import Buffer
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed

@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from dfs.gateway.s3.auth import _key_policies, authorization, policy_conditions
+from dfs.gateway.s3.auth import _key_policies, authorization
 from dfs.gateway.s3.auth._policy import actions, operators, texts
 from dfs.gateway.s3.auth._policy.parser import parse
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity
@@ -191,7 +191,7 @@ def test_a_repeated_element_is_refused():
 def test_operators_on_sets(operator, holds_for):
     condition, key = {operator: {"s3:RequestObjectTagKeys": ["a"]}}, "s3:requestobjecttagkeys"
     sets = ["", "a", "b", "ab"]
-    assert [one for one in sets if policy_conditions.hold(condition, {key: (*one,)})] == holds_for
+    assert [one for one in sets if operators.hold(condition, {key: (*one,)})] == holds_for
 
 
 @pytest.mark.parametrize(

@@ -17,8 +17,8 @@ from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.sigv4 import SKEW_S
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.server import Server
+from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
 from dfs.runtime import Stream

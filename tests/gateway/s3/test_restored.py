@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from dfs.files.encrypted import RECORD
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Identity
-from dfs.gateway.s3.store.files import RECORD
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes, SetXattr
 from fuse._ciphertext import CERTAIN_BYTES

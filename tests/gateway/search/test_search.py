@@ -14,7 +14,7 @@ from dfs.client.masters.direct_queries import ask_all
 from dfs.client.tree import Tree
 from dfs.files.documents import Documents
 from dfs.gateway.search import indexer
-from dfs.gateway.search.documents import IGNORE
+from dfs.gateway.search._tags import IGNORE
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
 from dfs.messages.common import ROOT

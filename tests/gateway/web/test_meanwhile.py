@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 import trio
 
-from dfs.files.user_files import HIDDEN
 from dfs.gateway.web.feed_reader import POLL_S
 from dfs.gateway.web.gateway import Gateway
 from dfs.http.connection import Request
@@ -17,6 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls, creation
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES
 from dfs.runtime import Env

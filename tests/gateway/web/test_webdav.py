@@ -9,7 +9,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from dfs.http.connection import Refusal, Request
+from dfs.errors import Refusal
+from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site

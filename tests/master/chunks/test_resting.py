@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import cast
 
 from dfs.config import MasterLimits
+from dfs.namespace.tables import Tables
 from master.chunks.repair_plan import RepairClass
 from master.chunks.repair_queue import PendingMoves, RepairQueue, Resting
-from master.tables import Tables
 
 LIMITS = MasterLimits()
 URGENT, USUAL, LATER = (

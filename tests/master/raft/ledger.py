@@ -10,10 +10,11 @@ from typing import Any
 
 import msgpack
 
+from dfs.namespace.tables import Tables
 from dfs.rpc import codec
 from dfs.rpc.codec import Message
 from master.state.commands import CommandBatch
-from master.tables import ANSWERS, COUNTERS, SETTINGS, Tables
+from master.tables import ANSWERS, COUNTERS, SETTINGS
 
 
 class Add(Message, tag=9200):

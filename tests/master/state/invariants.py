@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dfs.messages.checking import Severity
+from dfs.namespace.tables import Tables
 from master.check.findings import Found, severity_of
 from master.check.state import check_state
 from master.state.chunkmap import ERASED_TAIL
 from master.state.records import VERSIONS_KEY
-from master.tables import SETTINGS, Tables
+from master.tables import SETTINGS
 
 
 def check(tables: Tables) -> None:

@@ -24,11 +24,11 @@ from dfs.messages.operations import (
 )
 from dfs.namespace.extents import DROPS_AT_ONCE, INDEX_END
 from dfs.namespace.records import key
+from dfs.namespace.tables import Tables
 from master import tables as names
 from master.chunks.missing_replicas import Lacks, MissingReplicas
 from master.state import queries
 from master.state.commands import ForgetDeletions, SetServer, TakeNumbers
-from master.tables import Tables
 from tests.master.state import invariants
 from tests.master.state.machine_driver import Driver
 

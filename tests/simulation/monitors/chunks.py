@@ -31,11 +31,11 @@ from dfs.messages.chunks import (
     WriteChunk,
 )
 from dfs.messages.metadata import ChunkLocation
+from dfs.namespace.tables import Tables
 from dfs.rpc import Reply, Request
 from dfs.runtime.current import current_env
 from master.packs.jobs import Job, Jobs
 from master.state import queries
-from master.tables import Tables
 from tests.simulation.further_shards import is_further_node
 from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage

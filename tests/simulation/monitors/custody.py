@@ -16,9 +16,9 @@ from typing import Any
 from chunkserver.data_path import DataPath
 from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.quarantine import WHOLE_REPLICA, Quarantine, QuarantineEntry
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import ReplicaEntry
 from chunkserver.resync.member import ResyncMember
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import EndSettling, ReplicaState

@@ -27,12 +27,12 @@ from dfs.chunk.checksums import checksum
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.packs import Body, PackedChunk, Place
 from dfs.namespace.queries import find_inode
+from dfs.namespace.tables import Tables
 from master.packs.jobs import Job, Jobs
 from master.state import deferred_sizes, packing, packs, queries, snapshots, storage_classes
 from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody, ReplacePiece
 from master.state.records import Chunk
 from master.state.transaction import Transaction
-from master.tables import Tables
 from tests.simulation.monitors.snapshots import WATCHED_BYTES, SnapshotMonitor
 from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage

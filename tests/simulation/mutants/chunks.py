@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from chunkserver import chain
 from chunkserver.data_path import DataPath
 from chunkserver.disk.blocks import Blocks
-from chunkserver.disk.store import ReplicaEntry, Store
+from chunkserver.disk.entries import ReplicaEntry
+from chunkserver.disk.store import Store
 from chunkserver.resync import source as settling
 from chunkserver.resync.member import ResyncMember
 from dfs.messages.chunks import EndSettling

@@ -26,9 +26,8 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename, SetAttributes, Unlink
 from dfs.namespace.records import Inode, decode_entry, key, range_of
-from dfs.namespace.tables import DENTRIES, INODES
+from dfs.namespace.tables import DENTRIES, INODES, Tables
 from master.state import feed
-from master.tables import Tables
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.common import make_directory, pace, recorded
 

@@ -27,10 +27,10 @@ from dfs.gateway.s3.auth._policy.parser import ARN, PLACE
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.walk import Walk, text
+from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.runtime import Env

@@ -10,9 +10,9 @@ from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import authorization
 from dfs.gateway.s3.auth._policy import texts, variables
-from dfs.gateway.s3.http import Request, Response
 from dfs.gateway.s3.store.buckets import _CACHE_SETTING
 from dfs.http._caching import made_private, says_how_long, shared_for, shared_lifetime_s
+from dfs.http.connection import Request, Response
 
 CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
 # Conditions that give the same result for everybody who asks for one URL.

@@ -23,8 +23,8 @@ from dfs.gateway.s3.auth._session_tokens import Session
 from dfs.gateway.s3.auth.keys import Identity, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Request, Response, number_in
 from dfs.gateway.s3.times import iso_time
+from dfs.http.connection import Request, Response, number_in
 from dfs.runtime import Env
 
 NAMESPACE = "https://sts.amazonaws.com/doc/2011-06-15/"

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from dfs.gateway.s3.checksums import HEADER, KINDS
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Request
+from dfs.http.connection import Request
 
 _AMAZON = "x-amz-"
 _SOURCE = "x-amz-copy-source"

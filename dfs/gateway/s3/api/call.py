@@ -21,7 +21,6 @@ from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Request, number_in
 from dfs.gateway.s3.store import _object_grants
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Secret
@@ -33,6 +32,7 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found, Grant, Record
 from dfs.gateway.s3.store.uploads import Uploads
 from dfs.gateway.s3.store.versions import Versions
+from dfs.http.connection import Request, number_in
 from dfs.namespace import permissions
 from dfs.runtime import Env
 
@@ -82,7 +82,7 @@ class Parts:
     _ancestries: AncestryFinder = field(init=False)
     _rate_limiter: RateLimiter = field(init=False)
 
-    def __post_init__(self) -> None:  # older programs do not pass these
+    def __post_init__(self) -> None:
         object.__setattr__(self, "_ancestries", AncestryFinder(self.objects.client))
         object.__setattr__(self, "_key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
@@ -104,7 +104,6 @@ class Call:
     _bucket: Bucket | None = field(default=None)
     version: str | None = None  # the version of the object, if the URL does not name it
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
-    found: Found | None = None  # unused; older programs pass it
     # The first check that has passed, which `is_still_allowed` repeats.
     _admission: Callable[[Call], object] | None = field(default=None)
     _pace: Pace = field(default_factory=Pace)

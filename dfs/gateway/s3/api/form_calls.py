@@ -13,9 +13,9 @@ from dfs.gateway.s3.auth import _session_tokens
 from dfs.gateway.s3.auth.keys import ANYBODY
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import classes, encryption
 from dfs.gateway.s3.store.record import Found, Record
+from dfs.http.connection import Response
 from dfs.runtime import Buffer
 
 _KEPT = ("host", "origin", "referer", "user-agent")

@@ -14,7 +14,6 @@ from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import document
 from dfs.gateway.s3.auth import acls
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.cipher import CUSTOMER
 from dfs.gateway.s3.store.record import Found
@@ -22,6 +21,7 @@ from dfs.gateway.s3.store.sections import Section
 from dfs.gateway.s3.store.versions import NULL, Version
 from dfs.gateway.s3.store.walk import SLASH, Walk, text
 from dfs.gateway.s3.times import iso_time
+from dfs.http.connection import Response, number_in
 
 KEYS_MAX = 1000
 BUCKETS_MAX = 10_000

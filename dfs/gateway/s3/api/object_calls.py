@@ -10,17 +10,15 @@ from functools import partial
 from typing import Any
 from urllib.parse import unquote, unquote_plus
 
-from dfs.errors import Failure
-from dfs.files.content import ChangedError
+from dfs.errors import ChangedError, Failure
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
-from dfs.gateway.s3.api._finding import find_allowed, look_up, note_use_of_version
+from dfs.gateway.s3.api._finding import find_allowed
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import acls, authorization
 from dfs.gateway.s3.auth.policy_context import of_tags
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Pieces, Response, number_in
 from dfs.gateway.s3.store import (
     _object_grants,
     classes,
@@ -36,6 +34,7 @@ from dfs.gateway.s3.store.record import Found, Grant, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
+from dfs.http.connection import Pieces, Response, number_in
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
 from dfs.namespace.storage_classes import key_of
@@ -54,18 +53,6 @@ _CHANGING = (  # headers that justify a copy of an object onto itself
     "x-amz-checksum-algorithm",
     encryption.HEADER,
 )
-
-
-async def find(call: Call, key: str = "", version_id: str = "") -> Found | None:
-    """The object in the requested version, or None. Raises S3Error for a delete marker.
-
-    It checks no permission, and stays for older programs.
-    """
-    version_id = version_id or call.version_id
-    found, is_old = await look_up(call, key or call.key, version_id)
-    if found is not None and is_old:
-        note_use_of_version(call, found, version_id)
-    return found
 
 
 # -- reading

@@ -13,7 +13,6 @@ from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document
 from dfs.gateway.s3.errors import S3Error, of_failure
-from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import directories, locks
 from dfs.gateway.s3.store.non_utf8_keys import meant
 from dfs.gateway.s3.store.objects import ATTEMPTS, Check
@@ -21,6 +20,7 @@ from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import seconds_of
+from dfs.http.connection import Response
 
 DELETED_AT_ONCE = 1000
 AT_A_TIME = 16

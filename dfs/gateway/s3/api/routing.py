@@ -26,7 +26,7 @@ from dfs.gateway.s3.api.settings_calls import (
     without,
 )
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Request, Response
+from dfs.http.connection import Request, Response
 
 Handler = Callable[[Call], Awaitable[Response]]
 Named = tuple[str, Handler]

@@ -20,10 +20,10 @@ from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_se
 from dfs.gateway.s3.auth import acls, authorization
 from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import _upkeep, encryption, events, lifecycle, locks
 from dfs.gateway.s3.store._access_settings import LIFECYCLE_CALLER, encode_caller
 from dfs.gateway.s3.store.buckets import Bucket
+from dfs.http.connection import Response
 
 REGION = "us-east-1"  # region of buckets whose creator has named none
 _LOCATION = "LocationConstraint"

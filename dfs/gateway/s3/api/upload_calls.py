@@ -26,13 +26,13 @@ from dfs.gateway.s3.auth.acls import owner_of
 from dfs.gateway.s3.auth.policy_context import object_headers
 from dfs.gateway.s3.checksums import COMBINED, HEADER, KINDS
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.classes import HEADER as CLASS_HEADER
 from dfs.gateway.s3.store.objects import OF_OTHERS
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.uploads import Completion, Part, Upload, Wanted
 from dfs.gateway.s3.times import iso_time
+from dfs.http.connection import Response, number_in
 
 PAGE_MAX = 1000
 

@@ -12,9 +12,9 @@ from functools import lru_cache
 from dfs.gateway.s3.auth import authorization, mount_access
 from dfs.gateway.s3.auth._policy import actions, texts
 from dfs.gateway.s3.auth._policy.actions import Target
+from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.authorization import Policy
 from dfs.gateway.s3.auth.keys import ANYBODY
-from dfs.gateway.s3.auth.policy_conditions import items, matches
 from dfs.gateway.s3.auth.policy_context import Context
 
 TEXT_MAX_BYTES = 20 << 10

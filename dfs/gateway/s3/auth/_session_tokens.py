@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from dfs.gateway.s3.auth.keys import SECRET_BYTES, Key
-from dfs.gateway.s3.http import Request
+from dfs.http.connection import Request
 
 MAGIC = "dfs1."
 FIELD = "x-amz-security-token"  # the name of the header, and of the field in a form

@@ -12,8 +12,8 @@ import msgspec
 
 from dfs.client import Client
 from dfs.gateway.accounts.accounts import Account, Accounts
-from dfs.gateway.s3.http import number_in
 from dfs.gateway.s3.store.documents import Documents
+from dfs.http.connection import number_in
 from dfs.messages.common import Credentials
 from dfs.runtime import Env
 

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from dfs.gateway.s3.auth._policy.actions import TARGETS, Target
+from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.authorization import Policy, names_of, principals
-from dfs.gateway.s3.auth.policy_conditions import items, matches
 from dfs.messages.common import Attributes
 from dfs.namespace import acls
 from dfs.namespace.acls import AclEntry

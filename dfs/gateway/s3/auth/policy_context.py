@@ -20,8 +20,8 @@ from dfs.gateway.s3.auth._policy.condition_keys import (
     WITH_TAG,
 )
 from dfs.gateway.s3.auth.keys import Identity, canonical_id
-from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.times import seconds_of
+from dfs.http.connection import Request
 
 Context = Mapping[str, tuple[str, ...]]
 

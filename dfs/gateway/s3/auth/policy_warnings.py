@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import logging
 
+from dfs.gateway.s3.auth._policy.operators import asks_for
 from dfs.gateway.s3.auth.authorization import Policy
-from dfs.gateway.s3.auth.policy_conditions import asks_for
-from dfs.gateway.s3.http import Request
+from dfs.http.connection import Request
 from dfs.http.proxies import FORWARDED_FOR, FORWARDED_PROTO
 
 log = logging.getLogger(__name__)

@@ -18,11 +18,12 @@ import trio
 from dfs.client import Client
 from dfs.errors import ignoring
 from dfs.gateway.common.ancestors import AncestryFinder
-from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.sections import Section, Sections, raw
 from dfs.messages.common import Attributes
 from dfs.messages.operations import ChargeDirectory
 from dfs.messages.quotas import GetQuotas, Quotas
+from dfs.namespace.paths import HIDDEN
 from dfs.upgrade.levels import ACCESS_RULES
 
 T = TypeVar("T")

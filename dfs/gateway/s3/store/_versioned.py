@@ -10,10 +10,11 @@ from __future__ import annotations
 import errno
 
 from dfs.errors import ignoring
+from dfs.files.encrypted import RECORD
 from dfs.files.s3_rules import HAS_VERSIONS
 from dfs.files.user_files import attribute_of
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store.files import RECORD, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
 

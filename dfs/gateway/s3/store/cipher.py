@@ -19,8 +19,7 @@ from dataclasses import dataclass, field
 import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from dfs.files.encrypted import BEGIN_BYTES as BEGIN_BYTES
-from dfs.gateway.s3.http import Pieces
+from dfs.http.connection import Pieces
 from dfs.runtime import Buffer
 
 BLOCK_BYTES = 16

@@ -14,12 +14,14 @@ import stat
 
 from dfs.client import Client
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files.user_files import is_errno
 from dfs.gateway.s3.auth.mount_access import WRITES
 from dfs.gateway.s3.store import _encrypting
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store.files import HIDDEN, Files, is_errno
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Record
 from dfs.messages.common import Attributes
+from dfs.namespace.paths import HIDDEN
 
 
 async def above(files: Files, bucket: int, names: list[bytes]) -> int:

@@ -21,8 +21,7 @@ from dfs.gateway.s3 import checksums, xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store._encrypting import CONFIGURATION as CONFIGURATION
-from dfs.gateway.s3.store.cipher import CUSTOMER, NAMED, OURS, Sealed, Sealer, Secret
-from dfs.gateway.s3.store.cipher import NAMELESS as NAMELESS
+from dfs.gateway.s3.store.cipher import CUSTOMER, NAMED, NAMELESS, OURS, Sealed, Sealer, Secret
 
 HEADER = "x-amz-server-side-encryption"
 KEY_ID = f"{HEADER}-aws-kms-key-id"

@@ -18,19 +18,20 @@ from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.api.removal_calls import remove
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.store import lifecycle
 from dfs.gateway.s3.store._access_settings import lifecycle_caller
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.directories import remove_if_made
 from dfs.gateway.s3.store.documents import Documents
-from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.lifecycle import Rule
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.store.walk import Walk
+from dfs.http.connection import Request
 from dfs.messages.common import ROOT
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.queries import Listed
 from dfs.periodic import Periodic
 

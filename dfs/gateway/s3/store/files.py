@@ -16,12 +16,8 @@ from dfs._depth_first import DepthFirst
 from dfs.client.tree import require
 from dfs.errors import ignoring, os_failure
 from dfs.files import user_files
-from dfs.files.encrypted import RECORD as RECORD
-from dfs.files.user_files import HIDDEN as HIDDEN
+from dfs.files.encrypted import RECORD
 from dfs.files.user_files import PAGE, listed
-from dfs.files.user_files import READ_BYTES as READ_BYTES
-from dfs.files.user_files import is_errno as is_errno
-from dfs.files.user_files import pieces as pieces
 from dfs.gateway.s3.store import record as records
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetXattr

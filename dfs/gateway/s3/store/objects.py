@@ -18,27 +18,26 @@ import msgspec
 
 from dfs.client import Client, OpenFile, origin
 from dfs.client.tree import require
-from dfs.errors import Failure, ignoring, os_failure
+from dfs.errors import ChangedError, Failure, ignoring, os_failure
 from dfs.files._metadata import mode_of_duplicate
-from dfs.files.content import ChangedError, Content, Span, Version, whole
+from dfs.files.content import Content, Span, Version, whole
+from dfs.files.encrypted import BEGIN_BYTES
 from dfs.files.inheritance import take_after
-from dfs.files.replacing import PRIVATE as PRIVATE
 from dfs.files.replacing import FinalName, NewFile
-from dfs.files.user_files import attribute_of
+from dfs.files.user_files import attribute_of, is_errno, pieces, stamp_of
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.http import nothing
 from dfs.gateway.s3.store import _encrypting, _versioned, directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket
-from dfs.gateway.s3.store.cipher import BEGIN_BYTES
 from dfs.gateway.s3.store.classes import Classes
-from dfs.gateway.s3.store.files import Files, is_errno, pieces
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.paths import split
-from dfs.gateway.s3.store.record import Found, Grant, Lock, Record, stamp_of
+from dfs.gateway.s3.store.record import Found, Grant, Lock, Record
 from dfs.gateway.s3.store.sections import Sections
+from dfs.http.connection import nothing
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes

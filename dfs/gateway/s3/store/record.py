@@ -23,8 +23,7 @@ import msgspec
 from dfs.client import Client
 from dfs.daemon import memory_budget
 from dfs.files.encrypted import is_as_recorded
-from dfs.files.user_files import Stamp as Stamp
-from dfs.files.user_files import stamp_of as stamp_of
+from dfs.files.user_files import Stamp, stamp_of
 from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.s3.store.cipher import Sealed

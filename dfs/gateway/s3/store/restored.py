@@ -22,14 +22,14 @@ from itertools import accumulate, pairwise
 import msgspec
 
 from dfs.errors import ignoring
-from dfs.files.encrypted import SAMPLE_BYTES, TEXT, is_plain
+from dfs.files.encrypted import BEGIN_BYTES, SAMPLE_BYTES, TEXT, is_plain
 from dfs.gateway.s3.api._fitting_headers import fitted
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store.cipher import BEGIN_BYTES, Sealer
+from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 

@@ -32,7 +32,9 @@ from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.content import claim_reading
-from dfs.files.user_files import listed
+from dfs.files.encrypted import RECORD
+from dfs.files.replacing import PRIVATE
+from dfs.files.user_files import is_errno, listed, pieces, stamp_of
 from dfs.gateway.s3 import checksums
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.errors import S3Error
@@ -41,11 +43,11 @@ from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Run, Sealer, Stream, in_runs
 from dfs.gateway.s3.store.documents import Documents
-from dfs.gateway.s3.store.files import RECORD, Files, is_errno, pieces
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.objects import ATTEMPTS as NAME_ATTEMPTS
-from dfs.gateway.s3.store.objects import PRIVATE, Objects, Rules
+from dfs.gateway.s3.store.objects import Objects, Rules
 from dfs.gateway.s3.store.paths import split
-from dfs.gateway.s3.store.record import Found, Record, stamp_of
+from dfs.gateway.s3.store.record import Found, Record
 from dfs.gateway.s3.store.sections import Section
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes

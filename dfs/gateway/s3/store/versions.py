@@ -24,16 +24,17 @@ from dfs.client import Client, origin
 from dfs.client.classes import number_in, set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
+from dfs.files.encrypted import RECORD
 from dfs.files.identities import IdentityFinder
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import NewFile
-from dfs.files.user_files import listed
+from dfs.files.user_files import is_errno, listed
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store import version_identities
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
-from dfs.gateway.s3.store.files import RECORD, Files, is_errno
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.objects import ATTEMPTS, MODE, Objects, Rules
 from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found, Lock, Record

@@ -19,11 +19,12 @@ from dfs.errors import ignoring
 from dfs.files.user_files import real_root
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Found
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.namespace.flags import STAND_IN
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.queries import Listed
 
 PAGE = 1000

@@ -17,7 +17,8 @@ from dfs.client.shards.isolation import in_each_shard
 from dfs.files.documents import Documents
 from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
-from dfs.gateway.web.admin.frame import Root, size_text
+from dfs.gateway.web.admin.frame import Root
+from dfs.gateway.web.pages import size_text
 from dfs.gateway.web.parts import Parts
 from dfs.periodic import Periodic
 

@@ -22,7 +22,6 @@ from dfs.gateway.web.api.schemas import time_of
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, page_for, redirect
-from dfs.gateway.web.pages import size_text as size_text
 from dfs.http.connection import Response, number_in
 from dfs.messages.common import ROOT, Credentials
 

@@ -18,7 +18,7 @@ from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.markdown import Document, Element
 from dfs.gateway.web.thumbnails import PICTURE_MAX_BYTES
 from dfs.gateway.workers import extraction
-from dfs.gateway.workers.extraction import Block
+from dfs.gateway.workers.blocks import Block
 from dfs.gateway.workers.plain_text import decoded
 from dfs.http.connection import Response
 from dfs.namespace.permissions import READ

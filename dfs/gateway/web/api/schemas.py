@@ -14,9 +14,7 @@ from msgspec import Struct
 
 from dfs.daemon import memory_budget
 from dfs.files.user_files import CHANGE
-from dfs.gateway.common.media_types import Kind as Kind
-from dfs.gateway.common.media_types import kind_of as kind_of
-from dfs.gateway.common.media_types import type_of as type_of
+from dfs.gateway.common.media_types import Kind, kind_of, type_of
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import Attributes

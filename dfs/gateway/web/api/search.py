@@ -6,10 +6,11 @@ from datetime import datetime
 
 from msgspec import UNSET, Struct, UnsetType
 
+from dfs._search_query import KINDS
 from dfs.client import origin
 from dfs.client.shards.isolation import has_missed
 from dfs.gateway.common.rights import Node
-from dfs.gateway.search.finding import KINDS, Searcher, Wanted
+from dfs.gateway.search.finding import Searcher, Wanted
 from dfs.gateway.web.api import _query_times
 from dfs.gateway.web.api.files import all_described
 from dfs.gateway.web.api.schemas import File

@@ -27,12 +27,13 @@ from dfs.gateway.accounts._link_terms import Terms
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import GIVEN_MAX
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
+from dfs.gateway.common.media_types import Kind
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.words import folded
 from dfs.gateway.web.api._link_options import LinkOptions, changes_of
 from dfs.gateway.web.api.content import SAVING, save_options_of
 from dfs.gateway.web.api.files import described
-from dfs.gateway.web.api.schemas import File, Kind, text_of, time_of
+from dfs.gateway.web.api.schemas import File, text_of, time_of
 from dfs.gateway.web.authentication import origin_of
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.conditions import SaveOptions

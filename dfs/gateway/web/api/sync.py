@@ -210,12 +210,6 @@ def as_too_old() -> Iterator[None]:
     raise too_old()
 
 
-async def page_after(call: Call, cursor: Cursor) -> Page:
-    """Return the next page of shard 0's feed. Raises 410."""
-    with as_too_old():
-        return await call.parts.feed.after(cursor)
-
-
 async def _visible(call: Call, page: Page, top: int) -> list[tuple[Node, bytes, int]]:
     """Return folder, name and inode of the page's changes that the principal may see."""
     folders: dict[int, Node | None] = {}

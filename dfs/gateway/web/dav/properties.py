@@ -21,8 +21,9 @@ from dfs.errors import ignoring, os_failure
 from dfs.files.documents import ATTEMPTS
 from dfs.files.user_files import attribute_of, listed
 from dfs.gateway.common.ancestors import Ancestry
+from dfs.gateway.common.media_types import type_of
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web.api.schemas import etag_of, text_of, time_of, type_of
+from dfs.gateway.web.api.schemas import etag_of, text_of, time_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.dav import documents, locking
 from dfs.gateway.web.dav.documents import DAV, tagged

@@ -31,7 +31,7 @@ from dfs.messages.identities import FileIdentity
 from dfs.messages.operations import SetXattr
 from dfs.messages.trash import BringBack, ListLost, LostNames, PurgeLost
 from dfs.namespace import saves
-from dfs.namespace._vacated import VACATED as VACATED
+from dfs.namespace._vacated import VACATED
 from dfs.namespace.permissions import READ, WRITE
 from dfs.upgrade.levels import OFFICE
 

@@ -21,7 +21,7 @@ from dfs.client import origin
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.content import Version
-from dfs.files.user_files import HIDDEN, Files, stamp_of
+from dfs.files.user_files import Files, stamp_of
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.web.api.files import FILE
@@ -45,6 +45,7 @@ from dfs.gateway.web.name_locks import key_of
 from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
 from dfs.namespace import saves
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import READ, WRITE
 from dfs.upgrade.levels import EVERY_DAY, MIXED_LINE_ENDS
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import trio
 
-from dfs.errors import Failure
+from dfs.errors import Failure, Refusal
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import Share, Uploaded
 from dfs.gateway.common.rights import Node
@@ -18,7 +18,7 @@ from dfs.gateway.web.call import Call, bytes_of
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.saving import Destination
-from dfs.http.connection import Refusal, Response
+from dfs.http.connection import Response
 
 
 async def receive(call: Call, share: Share, folder: Node) -> Response:

@@ -15,7 +15,8 @@ import msgspec
 
 from dfs.client import _services
 from dfs.errors import Code, Failure
-from dfs.gateway.people.open_id import Attempt, Claims, RefusedError
+from dfs.gateway.people.claims import Claims
+from dfs.gateway.people.open_id import Attempt, RefusedError
 from dfs.gateway.people.providers import Provider
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route

@@ -18,9 +18,8 @@ from msgspec.structs import replace
 from dfs.chunk.checksums import checksum
 from dfs.client import _services
 from dfs.errors import Failure, ignoring, os_failure
-from dfs.files.inheritance import for_another_group
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
-from dfs.files.user_files import CHANGE, HIDDEN, attribute_of, stamp_of
+from dfs.files.user_files import CHANGE, attribute_of, stamp_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import team_moves
@@ -47,7 +46,9 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace import acls
+from dfs.namespace._copies import for_another_group
 from dfs.namespace.contents import FIRST_CONTENTS_VERSION
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import in_group, owns
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of

@@ -9,9 +9,6 @@ import errno
 
 from dfs.errors import os_failure
 from dfs.gateway.web import _confirmed_ids
-from dfs.gateway.web._confirmed_ids import KEPT_S as KEPT_S
-from dfs.gateway.web._confirmed_ids import RUNS_MAX as RUNS_MAX
-from dfs.gateway.web._confirmed_ids import Runs as Runs
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.sync.scope import answer, body_of
 from dfs.http.connection import Response

@@ -17,10 +17,10 @@ from dfs.client.shards.volume_index import may_have_junctions
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.files import encrypted
 from dfs.files.user_files import stamp_of
+from dfs.gateway.common.media_types import kind_of
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication, errors
-from dfs.gateway.web.api.schemas import kind_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import must_be_folder

@@ -30,13 +30,13 @@ from functools import partial
 
 from dfs.client.shards.isolation import or_unavailable
 from dfs.errors import ignoring
-from dfs.files.user_files import HIDDEN, Files, attribute_of
+from dfs.files.user_files import Files, attribute_of
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.sync.stamps_of_shards import NUMBER as NUMBER
-from dfs.gateway.web.sync.stamps_of_shards import SHARDS, Find, OtherStamps
+from dfs.gateway.web.sync.stamps_of_shards import NUMBER, SHARDS, Find, OtherStamps
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.shard_inodes import shard_of
 from dfs.sync.messages import Stamp
 

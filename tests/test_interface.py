@@ -1,0 +1,134 @@
+"""A program that follows the manual of the last release finds its names, and its calls fit.
+
+The modules are those that the release's `docs/reference/library.md` names. Their old source is read
+from the repository's history, and compared with what is imported now.
+"""
+
+import ast
+import importlib
+import inspect
+import re
+import subprocess
+from fnmatch import fnmatch
+
+import pytest
+
+from tests.house import FUNCTIONS, ROOT
+
+pytestmark = pytest.mark.xdist_group("interface")
+# What the release notes name as removed, with its upgrade step.
+REMOVED = {"dfs.client.snapshots:LOOKS", "dfs.client.snapshots:LOOK_S"}
+
+
+def git(*arguments):
+    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True)
+    if done.returncode:
+        pytest.skip("needs the history of this repository")
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def released():
+    """The definitions of the documented modules, by `module:name`."""
+    notes = (ROOT / "docs/reference/release-notes.md").read_text()
+    release = re.search(r"(?m)^[\d-]+, commit `(\w+)`", notes)[1]
+    page = git("show", f"{release}:docs/reference/library.md")
+    patterns = re.search(r"(?s)generated: library (.*?)-->", page)[1].split()
+    found = {}
+    for path in git("ls-tree", "-r", "--name-only", release, "dfs").split():
+        module = path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
+        is_public = path.endswith(".py") and "._" not in module
+        if is_public and any(fnmatch(module, pattern) for pattern in patterns):
+            tree = ast.parse(git("show", f"{release}:{path}"))
+            found |= {f"{module}:{name}": node for name, node in public_names(tree)}
+    assert "dfs.errors:Failure" in found
+    return found
+
+
+def assigned(node):
+    targets = getattr(node, "targets", [getattr(node, "target", None)])
+    names = (name for target in targets for name in getattr(target, "elts", [target]))
+    return [name.id for name in names if isinstance(name, ast.Name)]
+
+
+def public_names(tree):
+    """Yield the dotted names that a module defines or exports, each with its node."""
+    for node in tree.body:
+        names = [getattr(node, "name", "_"), *assigned(node)]
+        if "__all__" in names:
+            names = ast.literal_eval(node.value)
+        elif isinstance(node, ast.ImportFrom):
+            names = [name.name for name in node.names if name.asname == name.name]
+        yield from ((name, node) for name in names if name[0] != "_" and name != "log")
+        if isinstance(node, ast.ClassDef) and node.name[0] != "_":
+            methods = (one for one in node.body if isinstance(one, FUNCTIONS))
+            public = (one for one in methods if one.name[0] != "_" or one.name == "__init__")
+            yield from ((f"{node.name}.{one.name}", one) for one in public)
+
+
+def find(path):
+    module, dotted = path.split(":")
+    found = importlib.import_module(module)
+    for name in dotted.split("."):
+        found = inspect.getattr_static(found, name, None) or getattr(found, name)
+    return found
+
+
+def is_missing(path):
+    try:
+        find(path)
+    except ImportError, AttributeError:
+        return True
+    return False
+
+
+def test_every_name_is_still_there(released):
+    assert set(filter(is_missing, released)) == REMOVED
+
+
+def takes_the_calls(old, function):
+    """Whether each old argument still reaches the parameter of its name."""
+    positional = [one.arg for one in (*old.posonlyargs, *old.args)]
+    named = [one.arg for one in old.kwonlyargs]
+    needed = [name for name, default in zip(named, old.kw_defaults, strict=True) if not default]
+    shortest = positional[: len(positional) - len(old.defaults)], needed
+    for arguments, keywords in (shortest, (positional, named)):
+        try:
+            bound = inspect.signature(function).bind(*arguments, **{one: one for one in keywords})
+        except TypeError:
+            return False
+        if any(isinstance(was, str) and name != was for name, was in bound.arguments.items()):
+            return False
+    return True
+
+
+def test_functions_take_the_calls_that_they_took(released):
+    changed = []
+    for path, node in released.items():
+        if isinstance(node, FUNCTIONS) and path not in REMOVED:
+            function = getattr(find(path), "__func__", find(path))
+            if inspect.isfunction(function) and not takes_the_calls(node.args, function):
+                changed.append(path)
+    assert changed == []
+
+
+def test_a_changed_signature_is_noticed():
+    old = ast.parse("def f(a, b=0, *, c=0): ...").body[0].args
+    assert takes_the_calls(old, lambda a, b=0, d=0, *, c=0: None)
+    assert not takes_the_calls(old, lambda a, d=0, b=0, *, c=0: None)
+    assert not takes_the_calls(old, lambda a, b, *, c=0: None)
+    assert not takes_the_calls(old, lambda a, b=0: None)
+
+
+def test_records_keep_their_fields_and_messages_their_order(released):
+    changed = []
+    for path, node in released.items():
+        if isinstance(node, ast.ClassDef):
+            cls, old = find(path), [name for one in node.body for name in assigned(one)]
+            known = {name for base in cls.__mro__ for name in inspect.get_annotations(base)}
+            lost = [name for name in old if name not in known and not hasattr(cls, name)]
+            fields = getattr(cls, "__struct_fields__", ())
+            is_in_order = [one for one in fields if one in old] == [o for o in old if o in fields]
+            changed += [f"{path}.{name}" for name in lost if name[0] != "_"]
+            changed += [path] * (not is_in_order)
+    assert changed == []
