@@ -32,7 +32,7 @@ from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.daemon.setup_report import loopback_address, setup_of
-from dfs.errors import OTHER_SHARD, Code, Failure, ignoring
+from dfs.errors import OTHER_SHARD, Code, Failure
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
     AcceptDisk,
@@ -58,7 +58,7 @@ from dfs.rpc.codec import Message
 from dfs.rpc.master_addresses import KnownMasters
 from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
-from dfs.upgrade.levels import HARDWARE, OURS
+from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 
@@ -114,7 +114,6 @@ class ControlConnection:
         # The masters that are of another shard or region; None once this server was registered.
         self._foreign: set[str] | None = set()
         self._unknown: dict[int, float] = {}  # handle -> when its `unknown_grace_s` begins
-        self._note_level(0)
 
     @property
     def registered(self) -> bool:
@@ -228,13 +227,8 @@ class ControlConnection:
                 log.debug("%s: who the masters are: %s", self._env.name, error.message)
             else:
                 self.on_drained(reply.drained)
-                self._note_level(reply.level)
                 await self._remember(reply.addresses)
             await self._env.clock.sleep(MASTERS_BEATS * self._board.heartbeat_s)
-
-    def _note_level(self, level: int) -> None:
-        for directory in self._store.directories:
-            directory.index.may_be_created = level >= HARDWARE
 
     async def _report_epochs(self, connection: Connection) -> None:
         """Report new epochs, so that a copy of a disk is soon known to be old."""
@@ -247,8 +241,6 @@ class ControlConnection:
                 await self._call(connection, message)
             except Failure as error:
                 log.debug("%s: epochs not reported yet: %s", self._env.name, error.message)
-                if error.code is Code.BAD_MESSAGE:  # the master runs an older version of dfs
-                    return
                 self._epochs.written.set()
 
     async def _remember(self, addresses: tuple[str, ...]) -> None:
@@ -296,10 +288,7 @@ class ControlConnection:
         if not self._disks.missing():
             return
         question = CountMissingDisks(self._config.id, tuple(dict(self._epochs.present())))
-        count = 0
-        with ignoring(Code.BAD_MESSAGE):  # a leader before 0.4.0, which has no `dfs disk accept`
-            count = (await self._call(connection, question)).count
-        if not count:
+        if not (await self._call(connection, question)).count:
             await self._disks.use_empty()
             if not self._has_had_disk:
                 self._store.must_be_usable()

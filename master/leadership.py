@@ -204,7 +204,6 @@ class Leadership:
         self._watch_chunkservers(shared)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
-        self.upgrade.has_packs = lambda: self.packs.search.has_packs
         self._shards = ShardService(shared, self.sessions, self.leases)
         self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
         self.chunkservers.on_heartbeat, self.chunkservers.on_returned = self._heard, self._returned
@@ -322,8 +321,8 @@ class Leadership:
 
     def answer(self, request: Request) -> Any:
         """Answer a request to the leader. Raises Failure."""
-        if self.upgrade.is_founding:
-            raise Failure(Code.UNAVAILABLE, f"{self._env.name} is still setting up the new cluster")
+        if self.upgrade.is_below_floor:
+            raise Failure(Code.UNAVAILABLE, f"{self._env.name} is still preparing its state")
         message = type(request.message)
         if message not in _LEASE_FREE and not self._raft.may_read():
             if message is RegisterOpens:  # its session must not expire because masters are slow
@@ -359,6 +358,8 @@ class Leadership:
     async def run(self) -> None:
         """Do a leader's work until the leadership ends."""
         with self._scope:
+            if not self.upgrade.is_founding:  # an empty state gives the other tasks nothing to do
+                await self.upgrade.reach_floor()
             async with trio.open_nursery() as nursery:
                 pool = Pool(self._endpoint, nursery)
                 with ignoring(

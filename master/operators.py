@@ -48,7 +48,7 @@ from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
 from dfs.namespace import _gateway_notes
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import OURS
+from dfs.upgrade.levels import FLOOR, OURS
 from master.backup._space import lacking_bytes
 from master.chunks import margins, repair_plan
 from master.chunks._durability import Estimator
@@ -157,7 +157,7 @@ class Operators:
             release=OURS,
             level=level,
             level_awaits=self._level_awaits(),
-            history=self._history(request) if level >= snapshots.LEVEL else None,
+            history=self._history(request) if level >= FLOOR else None,
             started_ns=raft.started_ns,
             born_ns=self._born_ns(),
             setup=setup_of(self._keyring, raft.loopback),

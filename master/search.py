@@ -9,11 +9,9 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchReport, SearchStatus
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import OFFICE
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import search
-from master.state.level import level_at_least
 
 PROCESSES_MAX = 16
 
@@ -43,7 +41,7 @@ class SearchDirectory:
         report: SearchReport = request.message
         if report.address in self._reports or len(self.status().reports) < PROCESSES_MAX:
             self._reports[report.address] = report, self._clock.monotonic()
-        if not search.is_expected(self._tables) and level_at_least(self._tables, OFFICE):
+        if not search.is_expected(self._tables):
             await self._leases.propose(ExpectSearch(True))
         return Done()
 

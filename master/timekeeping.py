@@ -1,21 +1,19 @@
 """Keeps the state's time in step with the clocks. `master.state.clock_jumps` has the rules.
 
 An idle leader makes an entry now and then, so that idleness does not look like a jump, and so that
-the state's time follows clocks that have come back. Below level 3 the state notes no jumps, so this
-leader keeps the last one in mind until an upgrade has reached that level.
+the state's time follows clocks that have come back.
 """
 
 from __future__ import annotations
 
 import logging
 
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
 from master.shared import Shared
 from master.state import clock_jumps
-from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
@@ -27,15 +25,11 @@ class Timekeeping:
 
     def __init__(self, shared: Shared) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
-        self._early: clock_jumps.ClockJump | None = None
 
     def handlers(self) -> Handlers:
         return {ResetTime: self._reset}
 
     async def _reset(self, request: Request) -> Done:
-        if not self._has_level():
-            text = "the time can be set back once all servers run 0.4.0 or later: see `dfs status`"
-            raise Failure(Code.CONFIG, text)
         await self._raft.propose(ResetTime())
         log.info("%s: an operator has set the cluster's time to the clocks", self._env.name)
         return Done()
@@ -43,26 +37,14 @@ class Timekeeping:
     async def run(self) -> None:
         """Make an entry whenever one is needed, until cancelled."""
         while True:
-            before_ns, is_early = self._raft.clock.now_ns(), not self._has_level()
             await self._env.clock.sleep(self._env.clock.about(LOOK_S))
             try:
-                if is_early:
-                    self._look_for_jump(before_ns)
-                if self._raft.may_read() and self._has_level() and self._needs_entry():
-                    await self._raft.propose(NoteTime(self._early))
-                    self._early = None
+                if self._raft.may_read() and self._needs_entry():
+                    await self._raft.propose(NoteTime())
             except Failure as failure:
                 log.info("%s: the time is not noted yet: %s", self._env.name, failure.message)
-
-    def _has_level(self) -> bool:
-        return level_at_least(self._tables, clock_jumps.LEVEL)
-
-    def _look_for_jump(self, before_ns: int) -> None:
-        after_ns = self._raft.clock.now_ns()
-        if after_ns - before_ns >= clock_jumps.JUMP_NS:
-            self._early = clock_jumps.ClockJump(before_ns, after_ns)
 
     def _needs_entry(self) -> bool:
         tables, clock_ns = self._tables, self._raft.clock.now_ns()
         is_idle = clock_ns - clock_jumps.time_of(tables) >= clock_jumps.JUMP_NS // 2
-        return is_idle or self._early is not None or clock_jumps.has_returned(tables, clock_ns)
+        return is_idle or clock_jumps.has_returned(tables, clock_ns)

@@ -7,28 +7,27 @@ any release. Clients count only while they have a session, and only for levels t
 As soon as the leader begins to raise the level, chunkservers and clients that are too old cannot
 register any more. Masters that are too old are refused by every other master (`master.raft`).
 
-An empty state has no older release to go back to. Its leader raises the level before it serves
-anybody, as far as the masters know it that have a link. Those that start later must know it, too.
+A leader serves nobody while its state is below the floor. It raises an older state to the floor at
+once, since older processes are refused anyway. An empty state rises as far as the masters know it
+that have a link. Those that start later must know that level, too.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import RegisterServer
-from dfs.messages.metadata import OpenSession
+from dfs.messages.metadata import OpenSession, RegisterOpens
 from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import AT_REST, HARDWARE, HIGHEST, LEVELS, SPEED, Release, refusal
+from dfs.upgrade.levels import FLOOR, HIGHEST, LEVELS, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
-from master.connections import required
 from master.raft import formats
 from master.shared import Shared
 from master.state import founding, queries
@@ -47,59 +46,51 @@ class Upgrade:
     def __init__(self, shared: Shared, chunkservers: Chunkservers, sessions: LiveSessions) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._sessions = chunkservers, sessions
-        self._needed = level_of(shared.tables)  # the level of the state, or the one it rises to
-        self._began_at = self._needed
+        # The level of the state, or the one that it rises to.
+        self._needed = max(level_of(shared.tables), FLOOR)
         self.is_founding = _is_empty(shared.tables)  # until the state has its first level
-        # Whether a recovery has found packs. Then servers that are away have known their level.
-        self.has_packs: Callable[[], bool] = required(lambda: False)
+        self.is_below_floor = level_of(shared.tables) < FLOOR
+
+    async def reach_floor(self) -> None:
+        """Return when the state has the floor's level at least."""
+        while self.is_below_floor:
+            is_known = self.is_founding and not any(self._laggards(HIGHEST))
+            if await self._raise(HIGHEST if is_known else FLOOR):
+                self.is_below_floor = self.is_founding = False
+            else:
+                await self._env.clock.sleep(LOOK_EVERY_S)
 
     async def run(self) -> None:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""
-        if self.is_founding:
-            await self._raise_as_far_as_known()
-            self.is_founding = False
+        await self.reach_floor()
         while level_of(self._tables) < HIGHEST:
             await self._env.clock.sleep(LOOK_EVERY_S)
-            await self._raise_as_far_as_known()
+            if not self.awaits():
+                await self._raise(level_of(self._tables) + 1)
 
-    async def _raise_as_far_as_known(self) -> None:
-        while level_of(self._tables) < HIGHEST and not self.awaits() and await self._raise():
-            pass
-
-    async def _raise(self) -> bool:
+    async def _raise(self, level: int) -> bool:
         """Returns whether the level has risen."""
-        level = self._needed = self._next_level()
+        self._needed, before = level, level_of(self._tables)
         now_ns = self._raft.clock.now_ns()
         is_young = self.is_founding or now_ns - queries.born_ns(self._tables) < NEW_NS
-        is_new = self._began_at == 0 and is_young
-        gets_id = level_of(self._tables) < SPEED <= level
-        founding_id = founding.new_id(self._env.random) if gets_id else 0
-        batch = CommandBatch(now_ns, (encode(RaiseLevel(level, is_new, founding_id)),))
+        founding_id = founding.new_id(self._env.random) if before < FLOOR else 0
+        command = RaiseLevel(level, before == 0 and is_young, founding_id)
         try:
-            await self._raft.commit(formats.pack_raise(encode(batch)))
+            await self._raft.commit(
+                formats.pack_raise(encode(CommandBatch(now_ns, (encode(command),))))
+            )
         except Failure as failure:
-            self._needed = level_of(self._tables)
+            self._needed = max(level_of(self._tables), FLOOR)
             log.info("%s: the level does not rise yet: %s", self._env.name, failure.message)
             return False
-        log.info("%s: all nodes know level %d: the state has it now", self._env.name, level)
-        with suppress(Failure):  # then they are stored when their servers register again
-            await self._chunkservers.machines.store_names()
+        log.info("%s: the state has level %d now", self._env.name, level)
         return True
-
-    def _next_level(self) -> int:
-        """One entry of the log passes several levels, unless a master may need each by itself."""
-        if self.is_founding and not any(self._laggards(HIGHEST)):
-            return HIGHEST
-        level = level_of(self._tables) + 1
-        while HARDWARE <= level < HIGHEST and not any(self._laggards(level + 1)):
-            level += 1
-        return level
 
     # -- nodes that do not know the next level
 
     def awaits(self) -> tuple[str, ...]:
         """Return the nodes that prevent the next level, as text. Empty at the highest level."""
-        next_level = level_of(self._tables) + 1
+        next_level = max(level_of(self._tables), FLOOR) + 1
         return tuple(self._laggards(next_level)) if next_level <= HIGHEST else ()
 
     def _laggards(self, level: int) -> Iterator[str]:
@@ -109,9 +100,7 @@ class Upgrade:
                 yield from _lags(f"master {master}", release, level)
         for server, _, _ in queries.servers(self._tables):
             live = self._chunkservers.connected(server)
-            release = None if live is None else live.release
-            if release is not None or level > AT_REST or not self.has_packs():
-                yield from _lags(f"chunkserver {server}", release, level)
+            yield from _lags(f"chunkserver {server}", None if live is None else live.release, level)
         behind = self._sessions.below(LEVELS[level].clients)
         if behind:
             yield f"clients of an older release: {behind} (dfs session list)"
@@ -124,6 +113,7 @@ class Upgrade:
             **handlers,
             RegisterServer: partial(self._register, handlers[RegisterServer]),
             OpenSession: partial(self._open, handlers[OpenSession]),
+            RegisterOpens: partial(_hear, handlers[RegisterOpens]),
         }
 
     def _register(self, handler: Callable[[Request], Any], request: Request) -> Any:
@@ -142,6 +132,12 @@ class Upgrade:
         opened = await handler(request)
         _admit(who, message.release, LEVELS[self._needed].clients)
         return opened
+
+
+def _hear(handler: Callable[[Request], Any], request: Request) -> Any:
+    """The session may have begun under a leader of the previous release."""
+    _admit("this client", request.message.release, FLOOR)
+    return handler(request)
 
 
 def _is_empty(tables: Tables) -> bool:

@@ -240,10 +240,10 @@ def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def from_level_0(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a simulated cluster begin at level 0, like one that the first release has made.
+def from_the_floor(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a simulated cluster begin at the level of the previous release.
 
-    The level then rises as in an upgrade: after a second, and as far as all nodes know it.
+    The level then rises as in an upgrade: after a second, and once all nodes know it.
     """
     monkeypatch.setattr("master.upgrade._is_empty", lambda tables: False)
 

@@ -18,8 +18,7 @@ file's header is SETTLED, has no intent, and agrees with the record. These rules
    an erasure only in the page cache.
 4. Releases 0.3 to 0.13 would break rule 2. But before they change any replica, they durably
    delete each file in DIR/arriving that is no replica. That is why the index is there, under a name
-   that they take for a handle. A server creates it only from level 13 on, but an older release may
-   still be started on the disk by mistake.
+   that they take for a handle. Such a release may be started on the disk by mistake.
 
 A missing record only costs a seek. So a damaged slot counts as free, and a file that cannot be used
 is deleted, also if it has an unknown format. A slot lies within one sector, and is reused only when
@@ -63,7 +62,6 @@ class HeaderIndex:
 
     def __init__(self, env: Env, data_directory: str) -> None:
         self._env = env
-        self.may_be_created = True
         self._directory = f"{data_directory}/arriving"
         self.path = f"{self._directory}/{INDEX_NAME}"
         self._identity = b""

@@ -23,8 +23,6 @@ _TURNS_AT_ONCE = 256
 async def update_index(env: Env, directory: DataDir, turns: ChunkQueues, *, at_least: int) -> None:
     """Update the index if so many records are due. Errors are logged. One call at a time."""
     index = directory.index
-    if not (index.may_be_created or index.has_records):
-        return
     is_due = len(index.pending) + len(index.obsolete) >= at_least and not index.is_given_up
     if not is_due or not directory.writable or directory.is_missing or directory.health.is_stuck:
         return

@@ -83,7 +83,7 @@ class PackJob:
         self._parts, self._env, self._order = parts, parts.env, order
         self._sources, self._reader = sources, reader
         self._key = parts.storage.key(order.key_digest)
-        self._compress = Framer().compress if order.uses_frames else segments.compress
+        self._compress = Framer().compress
         self._stored: dict[bytes, Key] = {}  # the segments of this job, by fingerprint
         self._bodies: list[NewBody] = []
         self._chunks: list[PackedChunk] = []

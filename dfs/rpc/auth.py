@@ -19,14 +19,12 @@ it contains the direction. It cannot be used on another connection, because it c
 The dialer decides whether the connection is encrypted, and asks for it in its HELLO. The CHALLENGE
 then has the fingerprint of the acceptor's certificate. The macs cover both, so an attacker in the
 middle can neither remove the offer nor show another certificate. The proof inside TLS shows the
-acceptor that the peer in the TLS session is the dialer. An acceptor of an older release proves in
-the same way that it offers no certificate. Without TLS, an attacker in the middle can read and
-change everything.
+acceptor that the peer in the TLS session is the dialer. Without TLS, an attacker in the middle can
+read and change everything.
 
 A node may accept several keys. The connection uses the first key of the dialer.
 
-Both sides name their shard and region, and refuse a peer of another (`check_place`). An older
-release names neither, which means shard 0.
+Both sides name their shard and region, and refuse a peer of another (`check_place`).
 
 A dialer with a credential names it in its HELLO. The macs are then made with the credential's
 shared key, and the dialer signs its own (`dfs.rpc.credential_proofs`).
@@ -154,6 +152,8 @@ class Dialer:
             raise unproven("it sent this side's own nonce back")
         if said.certificate and not self._encrypt:
             raise unproven("it offers a certificate that nobody has asked for")
+        if self._encrypt and not said.certificate:
+            raise unproven("it offers no certificate")
         self._challenge, self.certificate = challenge, said.certificate
         return self._proof(b"dialer"), _identity(said), said.max_in_flight
 

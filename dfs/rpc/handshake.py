@@ -7,7 +7,6 @@ caller sets one.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -28,7 +27,6 @@ from dfs.runtime.network import Stream, send_all
 if TYPE_CHECKING:
     from dfs.messages.credentials import Credential, CredentialRecord
 
-log = logging.getLogger(__name__)
 
 _LIMITS = FrameLimits(header_bytes=HEADER_MAX_BYTES, payload_bytes=0)
 
@@ -66,8 +64,6 @@ async def greet(
     await _send(stream, Kind.PROOF, proof)
     check_place(endpoint.identity, identity)  # after the proof, so that the peer says why, too
     dialer.check(await _receive(inbox, Kind.PROOF, dialer.key))
-    if endpoint.encrypts(stream):
-        _note_ability(endpoint, stream, identity, is_able=bool(dialer.certificate))
     if dialer.certificate:
         stream = tls = await _encrypted(endpoint, stream, inbox, accepts=False)
         if fingerprint_of(tls.peer_certificate()) != dialer.certificate:
@@ -75,12 +71,6 @@ async def greet(
         await _send(stream, Kind.PROOF, dialer.inside())
         inbox = Inbox(stream, inbox.capacity_bytes)
     return Introduction(identity, max_in_flight, dialer.key, stream, inbox, is_lane=_is_lane)
-
-
-def _note_ability(endpoint: Endpoint, stream: Stream, identity: Identity, *, is_able: bool) -> None:
-    if endpoint.encryption.note(stream.peer, is_able=is_able):
-        text = "%s: %s at %s is of a release that cannot encrypt; this connection is in the clear"
-        log.warning(text, endpoint.env.name, identity, stream.peer)
 
 
 def _anybody(_: Identity) -> None:

@@ -31,10 +31,9 @@ _CURVE = "prime256v1"  # key agreement takes a fifth of the time of OpenSSL's de
 
 
 class Encryption:
-    """The TLS contexts of one node, and the peers that are known not to support encryption."""
+    """The TLS contexts of one node."""
 
     def __init__(self) -> None:
-        self._unable: set[str] = set()  # addresses
         self._compiled: dict[bool, object] = {}  # contexts, by whether they accept
 
     def wrap(self, stream: Stream, *, accepts: bool) -> EncryptedStream:
@@ -79,15 +78,6 @@ class Encryption:
         """
         assert self.accepting
         return fingerprint_of(self._made[0])
-
-    def note(self, address: str, *, is_able: bool) -> bool:
-        """Record whether that peer can encrypt.
-
-        Returns whether it is newly known that it cannot.
-        """
-        is_new = not is_able and address not in self._unable
-        (self._unable.discard if is_able else self._unable.add)(address)
-        return is_new
 
     @cached_property
     def _made(self) -> tuple[bytes, bytes]:

@@ -14,7 +14,13 @@ all nodes know it (`master.upgrade`). The rules:
 3. After that, older processes are refused with a message that names the release they need. An older
    master does not open the data either.
 
-**To add something that an older release does not know:**
+**The floor.** Only the previous release works beside this one. Processes that do not know its
+level, `FLOOR`, are refused. A leader whose state is below it raises the state to it before it
+serves, and a client refuses a cluster that is below it. So no code checks for a lower level, except
+the state machine: after a crash, masters have applied different parts of an old log, and each entry
+must still have the effect that it had at its level (C7).
+
+**To add something that the previous release does not know:**
 
 - Take the last level of `LEVELS` if it is not on the main branch yet, from which clusters may run.
   Otherwise append one with the unreleased version. If the feature concerns clients (a row that they
@@ -27,6 +33,9 @@ all nodes know it (`master.upgrade`). The rules:
 - Chunkservers learn the level some seconds late (`Masters.level`), and store a new format only
   then. They send a new message only when a master or a client requests it.
 - Test both sides of the border, as `tests/master/state/test_level.py` does.
+
+After a release, drop the rows of `LEVELS` below its level, and the checks that the new floor makes
+true outside of the state machine.
 """
 
 from __future__ import annotations
@@ -47,31 +56,9 @@ class Level(NamedTuple):
     clients: int
 
 
-LEVELS = (
-    Level("0.1", 0),
-    Level("0.2.0", 0),  # from here on the number of the state's format contains the level
-    Level("0.3.0", 0),
-    Level("0.4.0", 0),
-    Level("0.5.0", 4),
-    Level("0.6.0", 4),
-    Level("0.7.0", 4),
-    Level("0.8.0", 4),
-    Level("0.9.0", 4),
-    Level("0.10.0", 4),
-    Level("0.11.0", 4),
-    Level("0.12.0", 4),
-    Level("0.13.0", 4),
-    Level("0.19.0", 4),
-    Level("0.19.0", 4),
-    Level("0.19.0", 4),
-    Level("0.19.0", 4),
-    Level("0.19.0", 4),
-    Level("0.19.0", 4),
-    Level("0.20.0", 4),
-    Level("0.20.0", 4),
-    Level("0.20.0", 4),
-    Level("0.21.0", 4),
-)
+LEVELS = {21: Level("0.20.0", 21), 22: Level("0.21.0", 21)}
+FLOOR, HIGHEST = min(LEVELS), max(LEVELS)
+
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
 AT_REST = 4  # the level of overlays, storage classes and packs
@@ -119,21 +106,21 @@ ERASED_INODES = 22  # the level from which the masters keep the numbers of erase
 CLOSED_PAST = 22  # the level from which opening a directory does not open its trash
 OWN_RETENTION = 22  # the level from which a removed tree prolongs only the names that went with it
 ENCRYPTED_REPLICAS = 22  # the level from which a class's key encrypts replicas, too
-HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 
 class Release(Message, tag=210):
-    """The release of a process. The defaults are those of 0.1, which does not send it."""
+    """The release of a process. The defaults stand for one that is too old to send it."""
 
     version: str = "0.1"
     level: int = 0
 
 
-OURS, UNREPORTED = Release(__version__, HIGHEST), Release()
+OURS = Release(__version__, HIGHEST)
 
 
 def refusal(who: str, release: Release, needed: int) -> str:
     """Return why a process may not take part when that level is needed, or ""."""
+    needed = max(needed, FLOOR)
     if release.level >= needed:
         return ""
     first = f"dfs {LEVELS[needed].release}"

@@ -27,7 +27,7 @@ class Outages:
 class Condition:
     """Outlives the server's registrations with one leader. Disks are named by their paths."""
 
-    evidence: Evidence | None = None  # None from a release before 0.14.0
+    evidence: Evidence | None = None  # None until it is reported
     evidence_at: float = 0.0
     outages: Outages = field(default_factory=Outages)
     disk_outages: dict[str, Outages] = field(default_factory=dict)

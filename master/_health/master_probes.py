@@ -20,7 +20,6 @@ from dfs.errors import Code, Failure
 from dfs.messages._master_health import MasterReport, ProbeMaster
 from dfs.messages.common import Done
 from dfs.rpc import Pool, Reply, Request
-from dfs.upgrade.levels import HARDWARE
 from master._health.masters import ROUNDS, Rounds
 from master.shared import Shared
 
@@ -53,7 +52,7 @@ class MasterProbes:
     async def measure(self, pool: Pool, *, is_thorough: bool, doubts_answers: bool) -> MasterReport:
         """Run one round, and return the report on the latest rounds."""
         until = self._env.clock.monotonic() + (THOROUGH_S if is_thorough else 0.0)
-        peers = {id: at for id, at in self._raft.members().items() if self._knows_probes(id)}
+        peers = {id: at for id, at in self._raft.members().items() if self._is_linked_peer(id)}
         measured: list[int] = []
 
         async def measure_peer(id: int) -> None:
@@ -72,9 +71,8 @@ class MasterProbes:
         self._note_flushes()
         return self._report(sorted(measured))
 
-    def _knows_probes(self, id: int) -> bool:
-        release = self._raft.release_of(id)
-        return id != self._raft.id and release is not None and release.level >= HARDWARE
+    def _is_linked_peer(self, id: int) -> bool:
+        return id != self._raft.id and self._raft.release_of(id) is not None
 
     def _report(self, peers: list[int]) -> MasterReport:
         answers = {id: self._answers[id] for id in peers}

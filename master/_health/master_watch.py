@@ -64,7 +64,7 @@ class MasterWatch:
         return self._env.clock.about(CALM_PAUSE_S)
 
     def _take_report(self, job: Periodic, peer: int, encoded: bytes) -> None:
-        """Raises Failure BAD_MESSAGE. Older masters send nothing, nor does one that is starting."""
+        """Raises Failure BAD_MESSAGE. A master that is starting sends nothing."""
         report = codec.decode_as(MasterReport, encoded) if encoded else MasterReport()
         self._reports[peer] = report
         if report.has_doubts and not self._is_thorough:

@@ -15,9 +15,7 @@ from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Rows
 from dfs.namespace import rights
 from dfs.namespace.records import Inode
-from dfs.upgrade.levels import EVERY_DAY
 from master.shared import Shared
-from master.state.level import level_at_least
 
 PROOF_BYTES = 16
 
@@ -25,8 +23,6 @@ PROOF_BYTES = 16
 def for_rows(shared: Shared, credential: Credential, session: int, rows: Rows) -> dict[int, bytes]:
     """Return proofs for the owned inodes of other users. A user always reaches their own."""
     owned = [Inode.decode(one.inode, one.row) for one in rows.inodes if one.owned and one.row]
-    if not owned or not level_at_least(shared.tables, EVERY_DAY):
-        return {}
     return {
         inode.number: _proof(shared.endpoint.keyring.first, credential, session, inode.number)
         for inode in owned

@@ -1,4 +1,4 @@
-"""Ends the write access of credentials to the files in the trash. From level 12 on.
+"""Ends the write access of credentials to the files in the trash.
 
 A removed file loses its tag when the reaper keeps it, and so gets no new write tokens. If it stays
 open, the trash gets a clone instead (`master.state.detached_files`). In both cases chunkservers
@@ -22,14 +22,12 @@ import trio
 from dfs.errors import Code, Failure
 from dfs.messages.credentials import EndWrites
 from dfs.namespace import extents
-from dfs.upgrade.levels import EVERY_DAY
 from master.chunks.servers import Chunkservers
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credentials, queries, snapshots, trash, volumes
 from master.state.detached_files import DetachFile, can_detach
-from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +102,7 @@ class RemovedFiles:
     def _in_trash_of_volumes(self, orphans: Iterable[int]) -> Iterator[tuple[int, int]]:
         """Yield those that the trash of a volume has, each with that volume."""
         tables = self._tables
-        if not volumes.exist(tables) or not level_at_least(tables, EVERY_DAY):
+        if not volumes.exist(tables):
             return
         for inode in orphans:
             volume = 0

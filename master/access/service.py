@@ -31,7 +31,6 @@ from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
 from dfs.namespace import rights
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc import Handler, Request
-from dfs.upgrade.levels import TENANTS
 from master.access import _rewinds, fields, history, ownership_proofs, rows
 from master.access.changes import CLOCK_ERROR_NS, ChangeRules
 from master.access.holdings import CACHED_SHARE, HoldingRules
@@ -92,7 +91,7 @@ class VolumeAccess:
     def _made_rules(self) -> dict[type, Rule]:
         return {
             GetMasters: _pass_on,
-            metadata.OpenSession: _open_session,
+            metadata.OpenSession: _pass_on,
             metadata.RegisterOpens: self._register,
             # These only give up what the session has.
             **dict.fromkeys((metadata.CloseSession, metadata.CloseInode, ReturnLeases), _pass_on),
@@ -206,7 +205,6 @@ class VolumeAccess:
 
     def _register(self, scope: Scope, handler: Handler, request: Request) -> Any:
         message: metadata.RegisterOpens = request.message
-        _check_release(request)
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         is_new = not self._leases.holders.may_hold(message.session)
         if message.introduces and is_new and scope.volume in self._leases.slow_volumes:
@@ -273,17 +271,6 @@ class VolumeAccess:
 
 def _pass_on(_: Scope, handler: Handler, request: Request) -> Any:
     return handler(request)
-
-
-def _open_session(_: Scope, handler: Handler, request: Request) -> Any:
-    _check_release(request)
-    return handler(request)
-
-
-def _check_release(request: Request) -> None:
-    """A client that claimed an old release would keep snapshots from being taken."""
-    if request.message.release.level < TENANTS:
-        raise Failure(Code.BAD_MESSAGE, "a client of that release cannot have a credential")
 
 
 def _with_data(scope: Scope, handler: Handler, request: Request) -> Any:

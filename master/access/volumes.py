@@ -14,7 +14,6 @@ from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
 from master.shared import Shared
 from master.state import credentials, quota_use, volume_holds, volumes
-from master.state.level import level_of
 
 PAGE_VOLUMES = 500
 
@@ -29,7 +28,6 @@ class VolumeService:
         return {SetVolume: self._set, GetVolumes: self._list}
 
     async def _set(self, request: Request) -> object:
-        credentials.must_have_level(level_of(self._tables))
         return await commit(self._leases, request.message)
 
     def _list(self, request: Request) -> Volumes:

@@ -46,7 +46,6 @@ from dfs.rpc import Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.disk import Disk
 from dfs.runtime.write_ahead_log import LOG_BYTES
-from dfs.upgrade.levels import DUMP_CHANGES
 from master.backup import _changes, _file_names, _retention, _space
 from master.backup import format as dump
 from master.backup._directory import Directory
@@ -56,7 +55,7 @@ from master.raft import RaftNode, formats
 from master.raft.membership import applied_index, lineage, stored_members
 from master.raft.snapshots import remove_store
 from master.state import shards
-from master.state.level import level_at_least, level_of
+from master.state.level import level_of
 from master.store import JOURNAL, META, Store
 
 log = logging.getLogger(__name__)
@@ -374,9 +373,7 @@ class Dumps:
             self._recorder.note_dump(total_bytes, budget_bytes=self._budget_bytes(total_bytes))
 
     def _budget_bytes(self, dump_bytes: int) -> int:
-        """Older releases would neither delete files of changes, nor erase what is in them."""
-        is_known = level_at_least(self._store, DUMP_CHANGES)
-        return _retention.budget_bytes(self._limits, dump_bytes) if is_known else 0
+        return _retention.budget_bytes(self._limits, dump_bytes)
 
     def _free_space_for_copy(self, state_bytes: int) -> None:
         """Raises Failure if the dump would not fit even without all old ones."""

@@ -1,7 +1,7 @@
 """Empties single disks that operators drain, if their servers cannot.
 
 A server moves the replicas of a drained disk to its other disks by itself. Only if these have no
-space (`Emptying.ELSEWHERE`), or if the server runs an older release, other servers take them.
+space (`Emptying.ELSEWHERE`), other servers take them.
 
 The master does not know on which disk of a server a replica is. So it asks the server, page by
 page, and has repair move these chunks to other servers (`Repair.move_away`). If the repair queue is
@@ -9,7 +9,7 @@ full, the walk continues later where it stopped. It begins again as long as repl
 disk.
 
 A replica on a failed disk does not count as a copy. Its server reports this (`reports`), and repair
-makes a new copy. Servers of older versions do not report it, so their failed disks are drained.
+makes a new copy.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Servers with the same `machine` in their configuration count as one place for a 
 Unlike a zone, a machine is not used twice for lack of others. A server without that key counts as a
 machine of its own, wherever it runs.
 
-The names are in the replicated state, so that a new leader knows them for dead servers, too. Below
-the level for that, it knows only those that were sent to it. `placement`, `repair_plan`,
+The names are in the replicated state, so that a new leader knows them for dead servers, too.
+`placement`, `repair_plan`,
 `resync_plan` and `master.packs` apply the rule.
 """
 
@@ -13,13 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
-from dfs.upgrade.levels import MACHINES
 from master.shared import Shared
 from master.state import queries, registry
 from master.state.commands import SetServer
-from master.state.level import level_at_least
 
 
 class Machines:
@@ -45,17 +41,9 @@ class Machines:
         """Bring the registry up to date for a server that registers. Raises Failure."""
         server, tables = entry.server, self._tables
         self._entered[server] = entry
-        if not level_at_least(tables, MACHINES):
-            entry = replace(entry, machine="")
         stored = queries.server_entry(tables, server), registry.machine_of(tables, server)
         if stored != ((entry.address, entry.zone), entry.machine):
             await self._raft.propose(entry)
-
-    async def store_names(self) -> None:
-        """Store what had to wait for the level. Raises Failure."""
-        for server in list(self._entered):
-            if (entry := self._entered.get(server)) and entry.machine:
-                await self.enter(entry)
 
     def forget(self, server: int) -> None:
         self._entered.pop(server, None)

@@ -19,7 +19,6 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import FenceFresh, FetchReplica
 from dfs.messages.common import Refused
-from dfs.upgrade.levels import AT_REST
 from master.chunks.repair_plan import Copy, Remove
 from master.chunks.repair_queue import is_repairable
 from master.chunks.replica_notes import MISSING, Note
@@ -28,7 +27,6 @@ from master.chunks.servers import Chunkservers
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
-from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.replicas import next_version
 
@@ -139,8 +137,7 @@ class RepairSteps:
 
     async def _catches_up(self, chunk: Chunk) -> bool:
         """Fence a fresh chunk. Returns whether it had to be resynced instead. Raises Failure."""
-        may_fence = chunk.fresh and level_at_least(self._tables, AT_REST)
-        if not may_fence or not await self._is_behind(chunk):
+        if not chunk.fresh or not await self._is_behind(chunk):
             return False
         self._resync.doubt(chunk.handle, chunk.version)
         await self._resynced(chunk)

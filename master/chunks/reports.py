@@ -7,8 +7,8 @@ There are two exceptions: a copy is being made there, or the state already has a
 replica, which has its own grace period (`master.chunks.deletions`).
 
 Full reports are paced: each answer says when to send the next page. From its first page on a server
-can be asked about single chunks (`master.chunks.early_reports`). Neither holds for older servers,
-during a recovery, or during the search for packs.
+can be asked about single chunks (`master.chunks.early_reports`). Neither holds during a recovery,
+or during the search for packs.
 
 If a replica has a higher version than its chunk, the metadata is older than the data: an old dump
 was loaded. The replica is neither deleted nor served, even if its server is not a member of the
@@ -35,7 +35,6 @@ from dfs.messages.cluster import (
 from dfs.messages.common import Done
 from dfs.messages.mirror import UNKNOWN_GRACE_MIN_S
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import EARLY_REPORTS
 from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
@@ -100,7 +99,7 @@ class Reports:
             self.on_reported(live.id, seen)
             live.answered.clear()
             return 0.0
-        if live.release.level < EARLY_REPORTS or self._recovery.search.is_on:
+        if self._recovery.search.is_on:
             return 0.0
         if self._chunkservers.ready(live.id) is None:
             live.answers_from = self._env.clock.boottime()

@@ -76,7 +76,6 @@ FENCE_AGAIN_S = 0.25  # seconds until a server is asked again that could not be 
 STALLED_S = 1.0  # a server without progress for so many seconds gets no new chunks
 _FROZEN_S = 15.0
 _COMPLAINT_S, _COMPLAINTS_MAX = 5.0, 4  # for how long, and how many, `dfs status` shows
-EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themselves
 UNGROUPED_MAX = _copysets.SMALL_CLUSTER
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
@@ -138,7 +137,7 @@ class LiveServer:
 
     @property
     def is_slow(self) -> bool:
-        """Whether it is avoided. Servers before 0.14.0 mark their slow disks themselves."""
+        """Whether it is avoided."""
         if self.condition.suspect:
             return True
         slow = [
@@ -178,9 +177,9 @@ class LiveServer:
     def must_be_relieved(self, disk: DiskReport) -> bool:
         """Whether other servers have to take the replicas of this drained disk.
 
-        Since release 0.3.0 a server moves them to its other disks if these have space.
+        A server moves them to its other disks if these have space.
         """
-        return self.release.level < EMPTIES_DISKS or disk.emptying == Emptying.ELSEWHERE
+        return disk.emptying == Emptying.ELSEWHERE
 
 
 async def _nothing(_: int) -> None:
@@ -693,11 +692,11 @@ def _fit(servers: Iterable[LiveServer]) -> list[LiveServer]:
 
 
 async def _answers(connection: Connection) -> bool:
-    """Whether a process is at the other end. It need not know the question."""
+    """Whether a process is at the other end."""
     try:
         await connection.call(GetKeys(), timeout_s=TWIN_S)
-    except Failure as failure:
-        return failure.code is Code.BAD_MESSAGE
+    except Failure:
+        return False
     return True
 
 

@@ -23,7 +23,7 @@ from dfs.messages.identities import (
 from dfs.namespace.records import NUMBER_END
 from dfs.namespace.site_rows import is_name
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import CLOSED_PAST, IDENTITY
+from dfs.upgrade.levels import CLOSED_PAST
 from master.history.snapshots.view import View
 from master.leases.leases import Leases
 from master.shared import Shared
@@ -65,15 +65,11 @@ class IdentityService:
         if asked.directory == OTHER_SHARD:
             is_possible = not asked.name
         is_of_use = level_at_least(self._tables, CLOSED_PAST) or name_index.is_whole(self._tables)
-        if is_possible and is_of_use and level_at_least(self._tables, IDENTITY):
+        if is_possible and is_of_use:
             return await self._propose(request)
         return Done()
 
     async def _commit(self, request: Request) -> object:
-        if not level_at_least(self._tables, IDENTITY):
-            raise Failure(
-                Code.UNAVAILABLE, "files have no identities until all nodes run dfs 0.10.0"
-            )
         self._want_names()
         return await self._propose(request)
 

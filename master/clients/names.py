@@ -13,7 +13,6 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import name_index, trash
 from master.state.commands import IndexNames
-from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
@@ -38,9 +37,6 @@ class NameIndex:
 
     async def _list(self, request: Request) -> Names:
         message: GetNames = request.message
-        if not level_at_least(self._tables, name_index.LEVEL):
-            text = "there is no index of names until all nodes run dfs 0.3.0"
-            raise Failure(Code.UNAVAILABLE, f"{text} (docs/operate/upgrading.md)")
         if not name_index.is_whole(self._tables):
             self.want()
             if not await self._env.clock.wait(self._whole, WAIT_S):

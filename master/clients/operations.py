@@ -48,7 +48,6 @@ from dfs.namespace import _reassigning, read_only
 from dfs.namespace.junctions import MOVE_RECORD, UNUSABLE
 from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import QUOTA_RENAMES
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
@@ -64,7 +63,6 @@ from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import _quota_moves, queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
-from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.replicas import next_version
 from master.state.reservations import ReserveChunks, ReserveInodes
@@ -214,7 +212,7 @@ class Operations:
                 if is_mirror and not self._gate.is_repeated(sender.session, numbered.sequence):
                     raise mirror.read_only()
                 checked = self._permitted(sender, numbered)
-                if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
+                if isinstance(numbered.operation, SetClass):
                     storage_classes.must_exist(self._tables, numbered.operation.storage_class)
                 self._check_space(sender, numbered)
                 operations.append(self._filled_in(checked))
@@ -281,8 +279,7 @@ class Operations:
 
     def _limited_rename(self, rename: Rename) -> Rename:
         """The limit is in the log, so masters of all releases apply the same one."""
-        is_known = level_at_least(self._tables, QUOTA_RENAMES)
-        most = min(rename.reassigns_max, _reassigning.NAMES_MAX) if is_known else 0
+        most = min(rename.reassigns_max, _reassigning.NAMES_MAX)
         if _quota_moves.crosses_border(self._tables, rename):
             most = 0  # it would be refused after all, so nobody has to return the tree's leases
         return msgspec.structs.replace(rename, reassigns_max=most)

@@ -40,7 +40,7 @@ from master.clients.reaper import Reaper
 from master.clients.remains import RemainsKeeper
 from master.clients.sessions import LiveSession, LiveSessions
 from master.connections import required
-from master.history.snapshots.taking import admit_old_client, commit
+from master.history.snapshots.taking import commit
 from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
@@ -169,8 +169,6 @@ class Clients:
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
-            if message.release.level < snapshots.LEVEL:
-                admit_old_client(self._tables, self._leases, session)
         else:
             introduced = self._leases.hear(session, connection)
             live.confirmed |= introduced

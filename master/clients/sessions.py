@@ -22,7 +22,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc import Connection
-from dfs.upgrade.levels import UNREPORTED, Release
+from dfs.upgrade.levels import FLOOR, OURS, Release
 
 
 @dataclass(slots=True)
@@ -64,7 +64,7 @@ class LiveSessions:
         self._ttl_s = ttl_s
         self._live = {session: LiveSession(now, ttl_s) for session in known}
 
-    def begin(self, session: int, now: float, release: Release = UNREPORTED) -> None:
+    def begin(self, session: int, now: float, release: Release = OURS) -> None:
         """Add a new session, which has nothing open."""
         self._live[session] = live = LiveSession(now, self._ttl_s, release=release)
         live.registered = live.confirmed = True
@@ -92,7 +92,7 @@ class LiveSessions:
         return live
 
     def register(
-        self, session: int, inodes: Iterable[int], now: float, release: Release = UNREPORTED
+        self, session: int, inodes: Iterable[int], now: float, release: Release = OURS
     ) -> LiveSession:
         """Take a report of all inodes that the session has open."""
         live = self.touch(session, now)
@@ -159,7 +159,7 @@ class LiveSessions:
     def below(self, level: int) -> int:
         """How many of their clients do not know that level, as far as is known."""
         releases = (live.release for live in self._live.values())
-        return sum((release or UNREPORTED).level < level for release in releases)
+        return sum((FLOOR if release is None else release.level) < level for release in releases)
 
     def rescue_folders(self) -> tuple[str, ...]:
         return tuple(path for live in self._live.values() for path in live.rescue_folders)

@@ -32,7 +32,6 @@ from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credential_commands, credentials, founding, snapshots, volumes
-from master.state.level import level_of
 from master.state.mirror._volumes import VolumeFollower
 
 MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
@@ -66,7 +65,6 @@ class CredentialService:
         }
 
     async def _commit(self, request: Request) -> object:
-        credentials.must_have_level(level_of(self._tables))
         return await commit(self._leases, request.message)
 
     def _list(self, _: Request) -> CredentialList:
@@ -106,7 +104,6 @@ class CredentialService:
                 self._leases.drop(session)
 
     async def _copy(self, request: Request) -> Done:
-        credentials.must_have_level(level_of(self._tables))
         for command in credential_commands.to_follow(self._tables, request.message.records):
             await commit(self._leases, command)
             request.is_at_work()

@@ -12,10 +12,8 @@ from collections.abc import Iterable
 
 from dfs.namespace import saves
 from dfs.namespace._program_names import document_of
-from dfs.upgrade.levels import ERASED_BACKUPS
 from master.erasure.names import History, Name
 from master.state import past, trash
-from master.state.level import level_at_least
 
 # Microsoft Office's names, such as ~WRL0002.tmp and 5A1C93F0.tmp, do not name the document.
 _RANDOM_BACKUP = re.compile(rb"(?:.*~\w+|[0-9a-f]{1,8})\.tmp", re.IGNORECASE)
@@ -23,8 +21,7 @@ _RANDOM_BACKUP = re.compile(rb"(?:.*~\w+|[0-9a-f]{1,8})\.tmp", re.IGNORECASE)
 
 def was_removed_by_save(history: History, document: Name, names: Iterable[Name]) -> bool:
     """`document` is an old name of a removed file, and `names` are all of its old names."""
-    # An older leader may have shown the plan that the operator has confirmed.
-    if not level_at_least(history.tables, ERASED_BACKUPS) or history.is_directory(document.inode):
+    if history.is_directory(document.inode):
         return False
     later = (one for one in names if one.rank >= document.rank and one.spot != document.spot)
     return all(_is_step_of_save(history, one, document) for one in later)

@@ -22,7 +22,6 @@ from dfs.errors import Failure
 from dfs.messages.erasure import CleanMaster, CleanQuarantine, MasterCleaning, Place, Remains
 from dfs.namespace.records import key, key_number
 from dfs.rpc import Connection
-from dfs.upgrade.levels import SPEED
 from master.chunks.servers import Chunkservers
 from master.clients.reaper import Reaper
 from master.clients.sessions import LiveSessions
@@ -188,23 +187,21 @@ class Cleaner:
             return (
                 "no search process runs: start it, or delete its index and run `dfs search forget`"
             )
-        purging = "it purges its index, if it runs dfs 0.13.0 or newer"
+        purging = "it purges its index"
         behind = (one for one in reports if one.cleaned != self.number)
         return _first([f"{one.address}: {one.problem or purging}" for one in behind])
 
     async def _await_clients(self) -> str:
-        """Clients from before the disk cache have none. Later ones may not know cleanings."""
         waits = []
         is_early = self._shared.env.clock.monotonic() < self._began_at + READERS_S
         for number in queries.sessions(self._tables):
             live = self._parts.sessions.find(number)
             if live is None or live.cleaned == self.number:
                 continue
-            if live.release is None or live.release.level >= SPEED:
-                record = queries.session(self._tables, number)
-                who = f"session {number:#x} ({record.client if record else 'ended'})"
-                remedy = "if that lasts, stop that client, and run `dfs cache clear` there"
-                waits.append(f"{who} has not confirmed that its disk cache is empty: {remedy}")
+            record = queries.session(self._tables, number)
+            who = f"session {number:#x} ({record.client if record else 'ended'})"
+            remedy = "if that lasts, stop that client, and run `dfs cache clear` there"
+            waits.append(f"{who} has not confirmed that its disk cache is empty: {remedy}")
         return "they are being emptied" if waits and is_early else _first(waits)
 
     # -- masters

@@ -6,7 +6,6 @@ go (X5). At a mirror no names and no documents change.
 
 from __future__ import annotations
 
-import errno
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -15,16 +14,12 @@ from itertools import groupby
 
 import msgspec
 
-from dfs.errors import ignoring
-from dfs.messages.common import ROOT
 from dfs.messages.erasure import Reason
 from dfs.messages.mirror import Role
-from dfs.messages.operations import RemoveXattr
 from dfs.namespace._vacated import VACATED as VACATED
 from dfs.namespace.records import decode_blob, key, key_number
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.tables import XATTRS
-from dfs.upgrade.levels import WEBDAV_NOTES
 from master.erasure import planning
 from master.erasure.history import without_snapshot_leases
 from master.erasure.ledger import Ledger
@@ -37,7 +32,6 @@ from master.state.erasure import records
 from master.state.erasure._webdav_notes import DropVacated
 from master.state.erasure.commands import BlankOldLists, DropTraces, RemoveNames
 from master.state.erasure.records import Erasure, Spot, Stage
-from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror, site_of
 from master.state.trash import fates
 from master.state.trash.records import key_of
@@ -222,15 +216,11 @@ class Removal:
         """Moves before 0.19.0 have copied notes, whose inodes mean nothing in this shard."""
         now_ns = self._shared.raft.clock.now_ns()
         is_in_use = any(now_ns <= one.at_ns + GAP_NS for one in entries)
-        if is_in_use or not level_at_least(self._tables, WEBDAV_NOTES):
+        if is_in_use:
             return False
         return any(self._history.newest_row(one.inode) is None for one in entries)
 
     async def _drop_vacated_of(self, folder: int) -> None:
-        if not level_at_least(self._tables, WEBDAV_NOTES):
-            with ignoring(errno.ENOENT, errno.ENODATA):
-                await self._planner.folders.files.perform(RemoveXattr(folder, VACATED, ROOT))
-            return
         leases = self._ledger.leases
         await leases.until_reported()
         async with self._without_leases([folder]):

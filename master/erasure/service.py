@@ -38,7 +38,6 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, key, key_number
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
-from dfs.upgrade.levels import ACCESS_RULES
 from master.connections import required
 from master.erasure import planning, report
 from master.erasure.cleaning import PLACES, Cleaner, Parts
@@ -55,7 +54,6 @@ from master.state import audit, past, trash
 from master.state.erasure import records
 from master.state.erasure.commands import PutCleaning, PutErasure
 from master.state.erasure.records import ACTIVE, CLOSED, Erasure, Stage
-from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror
 from master.state.recovery import recovering
 from master.tables import ORPHANS
@@ -102,8 +100,6 @@ class ErasureService:
     # -- planning and beginning
 
     def _must_be_possible(self, asked: PlanErasure) -> None:
-        if not level_at_least(self._tables, messages.LEVEL):
-            raise Failure(Code.CONFIG, messages.TOO_EARLY)
         if recovering(self._tables) is not None:
             text = "erasure waits for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
@@ -195,7 +191,7 @@ class ErasureService:
             source_digest=plan.source_digest,
             audit_days=self._audit_days(),
             elsewhere=asked.plan.elsewhere,
-            cached_until_ns=cached_until_ns if level_at_least(self._tables, ACCESS_RULES) else 0,
+            cached_until_ns=cached_until_ns,
         )
         await self._ledger.commit(PutErasure(erasure, events))
         log.info("%s: erasure %s has begun", self._env.name, what)

@@ -22,7 +22,6 @@ from dfs.messages._rewind import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import REWIND
 from master.clients.sessions import LiveSessions
 from master.history import _fates
 from master.history._differences import Page
@@ -89,7 +88,7 @@ class RewindService:
         return found
 
     async def _ask_client(self, session: int, wanted: FindWriters, found: Writers) -> None:
-        """If a client is too old to answer, or silent, all files count that it has open."""
+        """If a client is silent, all files count that it has open."""
         live, known = self._sessions.find(session), queries.session(self._tables, session)
         connection = self._leases.holders.connection(session)
         if live is None or known is None or connection is None:
@@ -98,7 +97,7 @@ class RewindService:
         # Under a lease, a client opens files without telling the leader.
         leased = [inode for inode in wanted.inodes if session in self._leases.table.holders(inode)]
         asked = FindWriters((*written, *leased), wanted.with_readers)
-        if asked.inodes and live.release is not None and live.release.level >= REWIND:
+        if asked.inodes and live.release is not None:
             with suppress(Failure):
                 answer = (await connection.call(asked, timeout_s=ANSWER_S)).message
                 if isinstance(answer, Writers):

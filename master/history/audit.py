@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from dfs.audit.files import TrailFiles
 from dfs.errors import Code, Failure
 from dfs.messages.audit import (
-    TOO_EARLY,
     AuditMoved,
     AuditSettings,
     AuditStatus,
@@ -24,13 +23,11 @@ from dfs.messages.audit import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import OFFICE
 from master.leases.leases import Leases
 from master.own_client import open_own_client
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import audit, name_index
-from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror
 
 FILE_RECORDS, FILE_BYTES = 10_000, 8 << 20
@@ -67,8 +64,6 @@ class AuditService:
         return False
 
     async def _set(self, request: Request) -> AuditStatus:
-        if not level_at_least(self._tables, OFFICE):
-            raise Failure(Code.CONFIG, TOO_EARLY)
         if request.message.is_on:
             self._want_index()
             while not name_index.is_whole(self._tables):

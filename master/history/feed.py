@@ -18,7 +18,6 @@ from dfs.messages.feed import WAIT_S, Changed, ChangedName, GetChanges, TurnFeed
 from dfs.namespace.records import Inode, decode_entry, key_number
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
-from dfs.upgrade import levels
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
 from master.periodic import LeaderJob
@@ -26,12 +25,10 @@ from master.shared import Shared
 from master.state import feed, name_index
 from master.state.commands import PruneFeed, SetFeed
 from master.state.feed import Change
-from master.state.level import level_at_least
 from master.state.mirror.records import must_be_whole
 from master.state.recovery import recovering
 from master.tables import SETTINGS
 
-LEVEL = levels.HISTORY
 PAGE = 1000  # changes in an answer, and about as many names
 NAMES_MAX = 3000
 PAUSE_PER_READER_S, PAUSE_MAX_S = 0.005, 0.5  # between two rounds
@@ -64,9 +61,6 @@ class FeedReader:
 
     async def _list(self, request: Request) -> Changed:
         message: GetChanges = request.message
-        if not level_at_least(self._tables, LEVEL):
-            text = "there is no feed until all nodes run dfs 0.3.0 (docs/operate/upgrading.md)"
-            raise Failure(Code.UNAVAILABLE, text)
         if message.waits:
             await self._wait(message.number)
         must_be_whole(self._tables)

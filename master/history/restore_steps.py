@@ -36,8 +36,7 @@ from master.history._restore_names import RestoreNames
 from master.history.restore_choice import Choice, Scope, choose, is_needed
 from master.state import trash
 from master.state.commands import RestoreName
-from master.state.level import level_at_least
-from master.state.trash import TREES_LEVEL, Found, Lost, records, trees
+from master.state.trash import Found, Lost, records, trees
 from master.state.trash.trees import PART_NS, Restored
 
 AT_ONCE = 256  # names in one page
@@ -278,9 +277,7 @@ class StepWork:
     def _descend(self, step: RestoreStep, scope: Scope, name: bytes, inode: Inode) -> None:
         """Go on in a directory that is a part of the restore."""
         tree = trees.restored(self.tables, inode.number)
-        if not level_at_least(self.tables, TREES_LEVEL):
-            tree = scope.tree
-        elif tree is not None and not self._is_part(step, scope, tree):
+        if tree is not None and not self._is_part(step, scope, tree):
             tree = None
         if tree is not None and step.only and tree.lost_ns - tree.since_ns > PART_NS:
             self.missing.append(Missing(name, Why.SLOW))

@@ -42,9 +42,7 @@ from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import trash
 from master.state.commands import RestoreName
-from master.state.level import level_at_least
-from master.state.trash import TREES_LEVEL, Lost, Note, trees
-from master.state.trash.trees import PART_NS, Restored
+from master.state.trash import Lost, Note, trees
 
 _REQUESTS_KEPT = 256
 _Submitted = list[tuple[bool, Waiter]]  # commands, and whether each replaces a file
@@ -117,9 +115,6 @@ class Restores:
     async def _restore_below(self, request: Request, asked: BringBack) -> BroughtBack:
         """Take all steps of a tree whose top is back."""
         first = RestoreStep(asked.to_directory, only=asked.to_name, phase=Phase.ENTRIES)
-        if not level_at_least(self._tables, TREES_LEVEL):  # the state does not know the moment
-            tree = Restored(asked.lost_ns, 0, asked.lost_ns - PART_NS, asked.id)
-            first = replace(first, tree=tuple(tree))
         arrived_ns = asked.below and trees.arrived_ns(self._tables, asked.directory, asked.below)
         earliest_ns, names, failed, steps = max(asked.since_ns, arrived_ns), 1, 0, deque([first])
         while steps:
@@ -136,8 +131,6 @@ class Restores:
         return BroughtBack(names, failed)
 
     async def _restore_page(self, request: Request) -> StepTaken:
-        if not level_at_least(self._tables, TREES_LEVEL):
-            raise os_failure(errno.EBUSY, "the upgrade is not finished")
         take = self._take_counting_all if request.message.asked_ns else self._take
         return await at_work(self._clock, request, take(request.message))
 

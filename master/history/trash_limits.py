@@ -53,11 +53,10 @@ from master.periodic import polling
 from master.shared import Shared
 from master.state import name_ages, queries, snapshots, trash, trash_usage
 from master.state.commands import EvictLost, ForgetLost
-from master.state.level import level_at_least
 from master.state.past import Past
 from master.state.recovery import recovering
 from master.state.references import freed_blocks
-from master.state.trash import TREES_LEVEL, Lost, expiry, records, trees
+from master.state.trash import Lost, expiry, records, trees
 from master.state.trash_usage import Load
 
 log = logging.getLogger(__name__)
@@ -474,10 +473,7 @@ class TrashLimits:
         return freed
 
     async def _evict(self, keys: tuple[bytes, ...], measure: Measure) -> None:
-        if level_at_least(self._tables, TREES_LEVEL):
-            await self._leases.propose(EvictLost(keys, measure.reason, measure.load is None))
-        else:
-            await self._leases.propose(ForgetLost(keys))
+        await self._leases.propose(EvictLost(keys, measure.reason, measure.load is None))
 
     def _batch(
         self, measure: Measure, uid: int, after: bytes, need: float, by_age: TrashByAge | None
@@ -488,7 +484,6 @@ class TrashLimits:
         """
         tables, loads = self._tables, Load if measure.load is None else (measure.load,)
         victims, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
-        has_trees = level_at_least(tables, TREES_LEVEL)
         if measure.load is None and uid >= trash_usage.VOLUME_OWNERS:
             by_age = None  # none of its names waits for a snapshot, and a flood adds more
         of_user = by_age.of_user if by_age else partial(trash_usage.of_user, tables)
@@ -499,7 +494,7 @@ class TrashLimits:
             lost = self._readable(at)
             if lost is None or at in victims or place != lost.eviction_place(records.id_of(at)):
                 continue
-            if has_trees and not lost.volume and trees.kept_until(tables, at, lost) > lost.ends_ns:
+            if not lost.volume and trees.kept_until(tables, at, lost) > lost.ends_ns:
                 postponed.append(at)
                 continue
             is_due = by_age is None or by_age.is_due(lost)

@@ -10,18 +10,16 @@ import trio
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
-from dfs.messages.mirror import TOO_EARLY, MirrorStatus, Role, Site
+from dfs.messages.mirror import MirrorStatus, Role, Site
 from dfs.rpc import Request
 from dfs.rpc.service import at_work
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.shielding import run_shielded
-from dfs.upgrade.levels import MIRROR
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state.erasure import records as erasures
-from master.state.level import level_at_least
 from master.state.mirror import records
 from master.state.mirror.commands import PutSite
 from master.state.recovery import recovering
@@ -73,8 +71,6 @@ class SiteKeeper:
             self.changed.notify_all()
 
     def must_be_possible(self) -> None:
-        if not level_at_least(self._tables, MIRROR):
-            raise refused(TOO_EARLY)
         if recovering(self._tables) is not None:
             text = "mirroring waits for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)

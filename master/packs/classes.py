@@ -18,7 +18,6 @@ from dfs.messages.classes import (
     NAME,
     NAME_RULE,
     NEVER,
-    RETURNS_TOO_EARLY,
     SECONDS_MAX,
     UNLIMITED,
     ClassDefined,
@@ -31,7 +30,7 @@ from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
 from dfs.namespace.storage_classes import takes_back
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS, TWO_WAY_TIERS
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from master.chunks.servers import Chunkservers
 from master.packs import layouts
 from master.packs.jobs import Jobs
@@ -69,8 +68,6 @@ class ClassDefinitions:
                 one = replace(one, number=old.number, key_digest=old.key_digest)
             if old is not None and not message.knows_returns:
                 one = replace(one, returns=_kept_returns(one, old))
-            if one.returns is not None and not level_at_least(self._tables, TWO_WAY_TIERS):
-                raise Failure(Code.ERRNO, RETURNS_TOO_EARLY, errno=errno.EBUSY)
             encrypts_replicas = level_at_least(self._tables, ENCRYPTED_REPLICAS)
             if one.key and one.after_s == NEVER and not encrypts_replicas:
                 raise refused(

@@ -3,7 +3,7 @@
 A copy or a restore takes over chunks of another class. They cannot follow while the source needs
 them (`master.state.inode_classes`), and nothing in the state changes on their behalf when it ceases
 to. So a walk through the extents finds them. If a chunk has several users, a second walk collects
-them all. From level 9 on the chunk then follows if they agree:
+them all. The chunk then follows if they agree:
 - It takes the class that all their files have now. A file that only snapshots have keeps it back.
 - It loses the tail that all of them have truncated (`master.state.chunk_tails`).
 
@@ -22,14 +22,12 @@ from dfs.messages.chunks import ReadTable
 from dfs.messages.classes import INODES_MAX, NEVER
 from dfs.namespace.records import key_number
 from dfs.namespace.storage_classes import key_of
-from dfs.upgrade.levels import IDENTITY
 from master.packs.census import Rules
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.jobs import Jobs
 from master.packs.walks import PAGE
 from master.shared import Shared
 from master.state import chunk_tails, inode_classes, packs, queries
-from master.state.level import level_at_least
 from master.state.pack_commands import ChunkClass, CutTail, FollowClasses, SetChunkClasses
 from master.state.records import Chunk
 
@@ -118,7 +116,6 @@ class _Following:
         self._shared = shared
         self._jobs = jobs
         self._rules = Rules(shared)
-        self._may_agree = level_at_least(shared.tables, IDENTITY)
         self._own: list[tuple[int, int]] = []  # for `FollowClasses`
         self._undecided: dict[int, _Users] = {}  # by handle
         self._failures = Counter[int]()  # by class
@@ -128,7 +125,7 @@ class _Following:
         self._observe(use)
         for chunk in chunks_in_class(use, self._rules):
             self._compare_classes(use, chunk)
-        if self._may_agree and self._is_truncated(use):
+        if self._is_truncated(use):
             self._undecided.setdefault(use.chunk.handle, _Users())
         if len(self._own) >= PAGE:
             await self.commit_own()
@@ -195,7 +192,7 @@ class _Following:
     async def decide(self) -> None:
         """Collect the users of the undecided chunks, and commit what they agree on."""
         try:
-            if self._undecided and self._may_agree:
+            if self._undecided:
                 await walk_uses(self._shared, self._collect)
                 await self._commit_classes()
             for count, (handle, users) in enumerate(self._undecided.items(), 1):

@@ -15,7 +15,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskState, ReplicaReport
 from dfs.messages.packs import BodyPage, ListBodies, ReadLabels
-from dfs.upgrade.levels import AT_REST
 from master.chunks.servers import Chunkservers
 from master.leases.dry_run import dry_run
 from master.packs.jobs import Jobs
@@ -23,7 +22,6 @@ from master.packs.walks import walk
 from master.shared import Shared
 from master.state import leftovers, packs, queries, storage_classes
 from master.state.commands import Adoption
-from master.state.level import level_at_least
 from master.state.pack_commands import AdoptUnpacked, NoteLeftovers
 from master.state.packs import Pack
 from master.state.records import Chunk
@@ -95,8 +93,7 @@ class Inventory:
 
     def _is_news(self, one: ReplicaReport, chunk: Chunk, *, is_member: bool) -> bool:
         """Whether an unpacked replica is from before the recovery, and the state lacks that."""
-        is_old = chunk.version <= one.version < next_version(self._tables, 0)
-        if not (is_old and level_at_least(self._tables, AT_REST)):
+        if not chunk.version <= one.version < next_version(self._tables, 0):
             return False
         if chunk.packing is not None:
             return _is_sound(one)

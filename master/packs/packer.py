@@ -38,7 +38,6 @@ from dfs.messages.packs import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import FRAMES, SPEED
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
@@ -53,7 +52,6 @@ from master.packs.similar import Similar
 from master.packs.walks import Repeated, interval_s, walk
 from master.shared import Shared
 from master.state import chunkmap, queries, storage_classes
-from master.state.level import level_at_least
 from master.state.pack_commands import (
     BeginUnpacking,
     CommitPacked,
@@ -370,7 +368,7 @@ class Packer:
             chunks=tuple(locations.values()),
             pack_bytes=self._limits.pack_bytes,
             definition=storage_class,
-            uses_frames=level_at_least(self._tables, FRAMES),
+            uses_frames=True,
             reusable=tuple(self._reusable(storage_class.number, batch)),
         )
         packed: Packed = await jobs.order(worker, order)
@@ -501,8 +499,7 @@ class Packer:
                 raise Failure(Code.UNAVAILABLE, text)
             jobs.hold(job, [(server, handle) for server in servers])
             version = (await jobs.propose(BeginUnpacking(handle, chunk.version, servers))).version
-            is_erased = chunk.cut_bytes > 0 and not chunk.has_tail
-            is_cut = is_erased and level_at_least(self._tables, SPEED)
+            is_cut = chunk.cut_bytes > 0 and not chunk.has_tail
             order = UnpackChunk(handle, version, packing[:2], is_cut, storage_class.key_digest)
             for server in servers:
                 await jobs.order(server, order)

@@ -1,4 +1,4 @@
-"""Has suspect packs read, and records those that cannot be. From level 9 on.
+"""Has suspect packs read, and records those that cannot be.
 
 A pack is suspect if a chunkserver has failed to read it, for a client, a job or fsck. It is also
 suspect if the listing of its bucket lacks its object, or shows another size. A suspicion alone
@@ -19,13 +19,11 @@ from dfs.chunk import item_sets
 from dfs.errors import Failure
 from dfs.messages.packs import BodyPage, CheckItems, ItemsChecked, ListBodies
 from dfs.namespace.records import NUMBER_END
-from dfs.upgrade.levels import IDENTITY
 from master.packs.jobs import Jobs
 from master.packs.walks import Repeated, used_items, walk
 from master.periodic import polling
 from master.shared import Shared
 from master.state import packs, queries, storage_classes, unreadable_packs
-from master.state.level import level_at_least
 from master.state.pack_commands import NoteReadCheck
 
 log = logging.getLogger(__name__)
@@ -72,7 +70,7 @@ class ReadChecks:
             await self._check_recorded()
 
     def _may_check(self) -> bool:
-        return level_at_least(self._tables, IDENTITY) and self._jobs.queue.may_work()
+        return self._jobs.queue.may_work()
 
     async def _check_reported(self) -> None:
         clock = self._env.clock

@@ -26,11 +26,10 @@ import trio
 
 from dfs import backoff
 from dfs.chunk.handles import HandleSet
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.messages.cluster import ReportReplicas
 from dfs.namespace.records import NUMBER_END
 from dfs.runtime.broadcast import Broadcast
-from dfs.upgrade.levels import AT_REST
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
@@ -42,7 +41,6 @@ from master.packs.placing import Placing
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import leftovers, packs, queries, storage_classes
-from master.state.level import level_at_least
 from master.state.pack_commands import EndSearch
 from master.state.packs import Pack
 from master.state.records import Chunk
@@ -56,16 +54,12 @@ AT_ONCE = 16  # packs, servers or buckets
 LOOK_S = 0.25
 AGAIN_S, AGAIN_MAX_S = 1.0, 30.0  # after a round with a problem
 COUNT_PAUSE_TIMES = 20  # as long as a count of the chunks without data took
-LEVEL_S = 5.0  # for the state to rise to the level of packs
 COMMIT_S = 3600  # more than the commands of one job are apart
 ENDED_AT_ONCE = 1024  # rows
 
 
 class PackSearch:
-    """The search of one leadership. `problem` is what has kept the last round from its end.
-
-    `has_packs`: leftovers exist, so all chunkservers have known the level of packs.
-    """
+    """The search of one leadership. `problem` is what has kept the last round from its end."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers, jobs: Jobs) -> None:
         self._env, self._tables, self._limits = shared.env, shared.tables, shared.limits
@@ -75,7 +69,7 @@ class PackSearch:
         self._reported: dict[int, object] = {}  # by server: its registration, once it has reported
         self._due_at = 0.0  # of the next round; monotonic
         self._failures = 0  # rounds in a row that had problems
-        self._is_running = self._is_urgent = self.has_packs = False
+        self._is_running = self._is_urgent = False
         self._quiet_since = self._count_at = 0.0
         self._done = Broadcast()
         self._in_packs = HandleSet()  # chunks that were found there; they may be unpacked later
@@ -103,7 +97,6 @@ class PackSearch:
             return
         live = self._chunkservers.registration(message.server)
         is_news = await self._inventory.report(message.server, message.replicas)
-        self.has_packs |= is_news
         if message.last and self._reported.get(message.server) is not live:
             self._reported[message.server], is_news = live, True
         if is_news:
@@ -172,7 +165,7 @@ class PackSearch:
         queue = self._jobs.queue
         is_repairing = queue.running(WorkKind.ENDANGERED) + queue.running(WorkKind.UNDER_REPLICATED)
         is_over = now >= self._quiet_since + self._limits.deletion_grace_s and not is_repairing
-        return is_over and queue.may_work() and level_at_least(self._tables, AT_REST)
+        return is_over and queue.may_work()
 
     async def _waits_for_data(self, now: float) -> bool:
         search = leftovers.search(self._tables)
@@ -228,8 +221,6 @@ class PackSearch:
 
     async def _search(self, problems: list[str]) -> None:
         inventory, adoptions = self._inventory, self.adoptions
-        if not await self._has_level():
-            return
         await _each(problems, inventory.read_labels, inventory.unread())
         await _each(problems, inventory.list_bucket, await inventory.unlisted())
         before = -1
@@ -258,21 +249,6 @@ class PackSearch:
         is_old = search is not None and pack.number < search.below
         if search and is_old and pack.made_s and pack.made_s >= search.dumped_s - COMMIT_S:
             await _each(problems, self.adoptions.take_recipes, [pack.number])
-
-    async def _has_level(self) -> bool:
-        """Whether the state can have packs. Raises Failure if it cannot, and there are some."""
-        if level_at_least(self._tables, AT_REST):
-            return True
-        for bucket in await self._inventory.unlisted():
-            self.has_packs |= await self._inventory.has_objects(bucket)
-        if not self.has_packs:
-            return False
-        with self._env.clock.move_on_after(LEVEL_S):
-            while not level_at_least(self._tables, AT_REST):
-                await self._env.clock.sleep(LOOK_S)
-            return True
-        text = "there are packs, and a node or client is too old for them: see `dfs status`"
-        raise Failure(Code.UNAVAILABLE, text)
 
 
 async def _each(

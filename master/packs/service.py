@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from dfs.errors import Code, Failure
 from dfs.messages.classes import (
     INODES_MAX,
-    TOO_EARLY,
     ApplyClasses,
     ClassDefined,
     Classes,
@@ -33,7 +32,6 @@ from dfs.messages.classes import (
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
-from dfs.upgrade.levels import AT_REST
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
@@ -56,7 +54,6 @@ from master.periodic import polling
 from master.shared import Shared
 from master.state import leftovers, packs, snapshots, storage_classes
 from master.state.chunkmap import ERASED_TAIL
-from master.state.level import level_at_least
 from master.state.records import Chunk
 from master.state.recovery import recovering
 
@@ -165,8 +162,6 @@ class PackService:
         )
 
     def _must_be_possible(self) -> None:
-        if not level_at_least(self._tables, AT_REST):
-            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
             text = "storage classes wait for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)

@@ -25,9 +25,8 @@ class GroupClock:
         self._others: dict[int, int] = {}  # by master: its time minus this machine's boottime, ns
 
     def heard(self, peer: int, wall_ns: int) -> None:
-        """Record the time of that master's clock. 0: an older master, which does not send it."""
-        if wall_ns:
-            self._others[peer] = wall_ns - self._boottime_ns()
+        """Record the time of that master's clock."""
+        self._others[peer] = wall_ns - self._boottime_ns()
 
     def now_ns(self) -> int:
         """Return the agreed time, in ns since 1970 UTC."""

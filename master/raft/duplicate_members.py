@@ -60,9 +60,8 @@ class Clones:
 
     @staticmethod
     def is_rival(link: Link, hello: Message) -> bool:
-        """Whether the hello is from another process than that link. Unknown for older releases."""
-        known = link.started_ns and hello["started_ns"] and not link.connection.closed.is_set()
-        return bool(known and link.started_ns != hello["started_ns"])
+        """Whether the hello is from another process than that link."""
+        return not link.connection.closed.is_set() and link.started_ns != hello["started_ns"]
 
     def refuse_one(
         self, links: Links, link: Link, connection: Connection, hello: Message

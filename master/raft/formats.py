@@ -40,7 +40,6 @@ import msgspec
 
 from dfs.errors import Code, Failure
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import UNREPORTED
 
 MAGIC = b"DFSM"
 VERSION = 1
@@ -49,10 +48,7 @@ NONCE_BYTES = 16
 
 COMMANDS, NO_OP, MEMBERSHIP = 0, 1, 2  # kinds of entries; pysyncobj uses the same numbers
 ADD, REMOVE, MOVE = "add", "remove", "move"
-# All masters of release 0.1 are gone when the first such entry is proposed. If one came back at
-# that moment, it would not know the command and skip it, and its state would differ from then on.
-# So the command is in a place where such a master expects four fields. That master then ends before
-# it has stored the entry.
+# Such an entry has the kind MEMBERSHIP, so that each master can note the level when it stores it.
 RAISE = "level"
 
 LogEntry = tuple[bytes, int, int]  # kind and body, index, term, in pysyncobj's order
@@ -161,7 +157,7 @@ _LOG = {"term": int, "commit_index": int, "stamp": float}
 FIELDS: Mapping[str, Mapping[str, type]] = {
     # The sender's identity. `nonce`: of its disk; `founding`: the founding members (b"" if it does
     # not know them); `lineage`: the group of masters to which its disk belongs; `cluster`: the name
-    # of the cluster ("": not sent); `version` and `level`: its release and the highest level that
+    # of the cluster; `version` and `level`: its release and the highest level that
     # it knows; `address`: its address according to its configuration; `wall_ns`: its clock (ns
     # since 1970 UTC); `started_ns`: its clock when its process began (`duplicate_members`)
     "hello": {
@@ -178,7 +174,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
     # Sent regularly, so that a link is never silent. `unreached`: masters that have a link with the
     # sender but that it cannot connect to at their registered addresses; `moved`: [id, address] of
     # those among them to which it can connect at the address that they report;
-    # `wall_ns`: as above; `health`: an encoded `MasterReport`, or nothing. Older masters ignore it
+    # `wall_ns`: as above; `health`: an encoded `MasterReport`, or nothing
     "alive": {"unreached": list, "moved": list, "wall_ns": int, "health": bytes},
     # `entries` follow prevLogIdx; `stamp` is the sender's boottime, which the answer returns
     # (lease)
@@ -204,19 +200,6 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
     "refused": {"reason": str},  # the sender does not accept the receiver
 }
 
-# Defaults of fields that older masters do not send.
-LATER: Mapping[str, Message] = {
-    "hello": {
-        "cluster": "",
-        "version": UNREPORTED.version,
-        "level": UNREPORTED.level,
-        "address": "",
-        "wall_ns": 0,
-        "started_ns": 0,
-    },
-    "alive": {"unreached": [], "moved": [], "wall_ns": 0, "health": b""},
-}
-
 
 def encode_message(message: Message) -> bytes:
     return msgspec.msgpack.encode(message)
@@ -232,8 +215,6 @@ def decode_message(data: Buffer) -> Message:
     fields = FIELDS.get(kind) if isinstance(kind, str) else None
     if fields is None:
         raise Failure(Code.BAD_MESSAGE, f"no Raft message is of type {kind!r}")
-    if kind in LATER:
-        message = {**LATER[str(kind)], **message}
     for name, cls in fields.items():
         if type(message.get(name)) is not cls:
             raise Failure(Code.BAD_MESSAGE, f"Raft message {kind}: {name} must be {cls.__name__}")

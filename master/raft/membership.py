@@ -153,11 +153,6 @@ def cluster(store: Store) -> str:
     return (store.get(META, b"cluster") or b"").decode()
 
 
-def can_move(store: Store) -> bool:
-    """Whether the log may change members' addresses: from level 1 on. Release 0.1 ignores it."""
-    return store.get(META, b"format") != formats.format_at(0)
-
-
 def stored_members(store: Store) -> Iterable[Member]:
     return [formats.unpack_member(*pair) for pair in store.scan(MEMBERS)]
 

@@ -94,11 +94,6 @@ class MembershipChanges:
         self._learners.remove(id)  # another request may have added it at the same time
 
     async def _move(self, id: int, address: str) -> None:
-        if not membership.can_move(self._store):
-            text = (
-                "masters get new addresses once all nodes run dfs 0.2 (docs/operate/upgrading.md)"
-            )
-            raise Failure(Code.CONFIG, text)
         is_up = self._node.is_up(id)
         problem = await self._reach.problem_at(id, address) if is_up else "it is not up"
         if problem:

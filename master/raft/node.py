@@ -93,10 +93,7 @@ class RaftNode:
         self._links = Links(
             env, endpoint, config, self.handlers(), self._hello, self._alive_message, self._lost
         )
-        can_move = partial(membership.can_move, store)
-        self._reach = Reachability(
-            env, endpoint, config, self._links, self._reach_changed, can_move
-        )
+        self._reach = Reachability(env, endpoint, config, self._links, self._reach_changed)
         self._may_have_moved = False  # a master's new address may have to be registered
         self.handing_over = False  # proposals stay in the queue
         self._core: Core | None = None  # none before the cluster is founded
@@ -480,8 +477,6 @@ class RaftNode:
     def _register_moved(self, core: Core) -> None:
         """Register one moved master's new address. The next step registers the next one."""
         if not self._may_have_moved or not core.serving() or core.change_pending():
-            return
-        if not membership.can_move(self._store):
             return
         for id, address in self._reach.new_addresses(self.members()).items():
             text = "%s: master %d has moved from %s to %s"

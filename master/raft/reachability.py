@@ -8,7 +8,7 @@ report. `master.raft.node` and `transport` act on them.
 
 A failed test counts only if that master sends a message afterwards; otherwise it may be down or
 stopping. Then the address that the master itself reports is tested: it may have a new address,
-which the leader registers. A master that reports no results, like older releases, counts as being
+which the leader registers. A master that reports no results counts as being
 able to connect to all others.
 """
 
@@ -46,8 +46,7 @@ def own_address(config: Master) -> str:
 class Reachability:
     """What one master knows.
 
-    `on_change` is called when a test has another result than the last one. `can_move` says whether
-    a leader may register a new address yet.
+    `on_change` is called when a test has another result than the last one.
     """
 
     def __init__(
@@ -57,12 +56,10 @@ class Reachability:
         config: Master,
         links: Links,
         on_change: Callable[[], None],
-        can_move: Callable[[], bool] = lambda: True,
     ) -> None:
         self._env, self._endpoint, self._limits = env, endpoint, config.raft
         self.own_address = own_address(config)
         self._links, self._on_change = links, on_change
-        self._can_move = can_move
         self._tested: dict[int, Link] = {}  # the link during which a master is tested
         self._problems: dict[int, str] = {}  # errors of the last test; "" if it succeeded
         self._last_met: dict[int, float] = {}  # monotonic time of the last successful test
@@ -107,10 +104,9 @@ class Reachability:
     def out_of_reach(self, id: int, members: Collection[int]) -> bool:
         """Whether that master is up, but no majority, including itself, can connect to it.
 
-        A master that can be reached at a new address does not count if any leader will register
-        that. At level 0 none can, and the level rises only under a leader that chunkservers find.
+        A master that can be reached at a new address does not count: any leader registers that.
         """
-        return self._is_hidden(id, members) and not (self._met_at(id) and self._can_move())
+        return self._is_hidden(id, members) and not self._met_at(id)
 
     def _is_hidden(self, id: int, members: Collection[int]) -> bool:
         """The same for its registered address only."""

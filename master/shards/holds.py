@@ -19,8 +19,7 @@ from dfs.rpc.service import at_work
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import shards, volumes
-from master.state.level import level_of
+from master.state import volumes
 
 RECALL_S = 120.0  # for owners to write out their data
 
@@ -36,7 +35,6 @@ class HoldService:
 
     async def _hold(self, request: Request) -> Done:
         message: HoldVolume = request.message
-        shards.must_have_level(level_of(self._tables))
         if message.hold >= Hold.READ_ONLY:
             await commit(self._leases, replace(message, hold=Hold.CLOSING))
             await at_work(self._clock, request, self._recall_owners(message.inode))

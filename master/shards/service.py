@@ -12,20 +12,17 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from dfs.admin.formatting import counted
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import OpenSession
 from dfs.messages.shards import BindVolume, GetJunctions, Junctions, PutShard
 from dfs.rpc import Handler, Handlers, Request
 from dfs.rpc.service import at_work
-from dfs.upgrade.levels import LEVELS, SHARDS, UNREPORTED, refusal
 from master.clients.sessions import LiveSession, LiveSessions
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credentials, queries, shards
-from master.state.level import level_of
 from master.state.mirror.records import must_be_whole
 
 log = logging.getLogger(__name__)
@@ -54,29 +51,16 @@ class ShardService:
             text = f"the masters of shard {self._config.shard} lack its state: were they started on"
             text += " empty disks? Load a dump (docs/operate/shards.md)"
             raise Failure(Code.CONFIG, text, errno=errno.EIO)
-        is_old = message.release.level < SHARDS and request.connection.credential is None
-        if is_old and shards.others(self._tables).shards:
-            raise Failure(Code.CONFIG, refusal(f"client {message.client}", message.release, SHARDS))
         return handler(request)
 
     async def _put(self, request: Request) -> Done:
         message: PutShard = request.message
-        shards.must_have_level(level_of(self._tables))
         await self._leases.until_reported()
-        if not shards.others(self._tables).shards:
-            self._must_have_no_old_client()
         await commit(self._leases, message)
         masters = ", ".join(message.shard.masters) or "none, it is removed"
         log.info("%s: the masters of shard %d: %s", self._env.name, message.shard.number, masters)
         await at_work(self._env.clock, request, self._until_known())
         return Done()
-
-    def _must_have_no_old_client(self) -> None:
-        releases = (live.release or UNREPORTED for live in self._unconfined())
-        if old := sum(release.level < SHARDS for release in releases):
-            text = f"shards need dfs {LEVELS[SHARDS].release} or newer on all clients, and that is"
-            text += f" not so for {counted(old, 'session')}: see `dfs session list`"
-            raise Failure(Code.CONFIG, text)
 
     async def _until_known(self) -> None:
         """Wait for the clients' heartbeats. One that is silent for longer has lost its leases."""
@@ -102,7 +86,6 @@ class ShardService:
 
     async def _bind(self, request: Request) -> object:
         message: BindVolume = request.message
-        shards.must_have_level(level_of(self._tables))
         if message.region not in ("", self._config.region):
             text = f"shard {self._config.shard} is not in the region {message.region[:64]!r}"
             raise Failure(Code.CONFIG, f"{text}: see `dfs shard list`")

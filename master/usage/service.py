@@ -23,7 +23,6 @@ from dfs.messages.usage import (
 from dfs.namespace.records import Inode, key_number
 from dfs.namespace.tables import INODES
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import TENANTS
 from master.chunks.servers import Chunkservers
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
@@ -31,7 +30,6 @@ from master.packs._tiering.census import Census
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import queries, space_samples, storage_classes, volumes
-from master.state.level import level_at_least
 from master.state.trash import DAY_NS
 from master.usage._disks.service import DiskCounter
 from master.usage.retention import Retained, Retention
@@ -108,7 +106,7 @@ class UsageService:
         stored = space_samples.listed(self._tables)
         is_due = not stored or abs(now.at_ns - stored[-1].at_ns) >= SAMPLE_NS
         is_known = now.total_bytes > 0 and not self._chunkservers.gathering()
-        if is_due and is_known and level_at_least(self._tables, TENANTS):
+        if is_due and is_known:
             await self._leases.propose(now)
 
     def _sample(self) -> SpaceSample:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import snapshots
-from dfs.upgrade.levels import AT_REST, HIGHEST, OURS, Release
+from dfs.upgrade.levels import FLOOR, HIGHEST, OURS, Release
 from master.leadership import Leadership
 from master.raft.node import RaftNode
 from master.state import founding
@@ -81,11 +81,24 @@ def test_nobody_is_served_while_the_level_is_committed(tmp_path, answered_at, mo
     assert answered_at == {HIGHEST}
 
 
+def test_a_state_below_the_floor_is_raised_before_anybody_is_served(
+    tmp_path, answered_at, monkeypatch
+) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            assert (await snapshots.create(client)).snapshot is not None
+        assert founding.id_of(cluster.leading().tables)
+
+    monkeypatch.setattr("master.upgrade._is_empty", lambda tables: False)
+    on_new_cluster(tmp_path, scenario)
+    assert min(answered_at) == FLOOR
+
+
 def test_an_older_master_limits_the_first_level(tmp_path, answered_at, monkeypatch) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:
             assert (await snapshots.create(client)).snapshot is not None
 
-    tell_of_others(monkeypatch, Release("0.5.0", AT_REST))
+    tell_of_others(monkeypatch, Release("0.20.0", FLOOR))
     on_new_cluster(tmp_path, scenario)
-    assert answered_at == {AT_REST}
+    assert answered_at == {FLOOR}

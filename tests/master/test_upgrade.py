@@ -9,14 +9,15 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import AT_REST, HARDWARE, HIGHEST, LEVELS, OURS, UNREPORTED, Release
+from dfs.upgrade.levels import FLOOR, HIGHEST, LEVELS, OURS, Level, Release
 from master.clients.requests import Clients
 from master.state import queries
 from master.state.level import level_of
 from tests.master.chunks.fake_servers import FakeCluster
 from tests.simulation.world import World
 
-pytestmark = pytest.mark.usefixtures("from_level_0")
+pytestmark = pytest.mark.usefixtures("from_the_floor")
+PREVIOUS, TOO_OLD = Release("0.20.0", FLOOR), Release("0.19.0", FLOOR - 3)
 LONG_S = 8.0  # the leader looks every second
 
 
@@ -26,7 +27,7 @@ def simulate(directory: Path, scenario: Callable[[FakeCluster], Awaitable[None]]
 
     async def main() -> None:
         cluster = FakeCluster(world, directory, "ab", masters=3)
-        cluster.servers[2].release = UNREPORTED
+        cluster.servers[2].release = PREVIOUS
         await cluster.start()
         await scenario(cluster)
 
@@ -40,7 +41,7 @@ def has_risen(cluster: FakeCluster) -> bool:
 def test_the_level_waits_for_the_last_server_and_then_keeps_older_ones_out(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster) -> None:
         await cluster.world.clock.sleep(LONG_S)
-        assert cluster.leadership().upgrade.awaits() == ("chunkserver 2 (0.1)",)
+        assert cluster.leadership().upgrade.awaits() == ("chunkserver 2 (0.20.0)",)
         cluster.kill(2)
         await cluster.world.clock.sleep(LONG_S)
         assert cluster.leadership().upgrade.awaits() == ("chunkserver 2 (away)",)
@@ -50,7 +51,7 @@ def test_the_level_waits_for_the_last_server_and_then_keeps_older_ones_out(tmp_p
         assert cluster.leadership().upgrade.awaits() == ()
         assert len({queries.state_digest(s.tables) for s in cluster.running.values()}) == 1
         cluster.kill(1)
-        cluster.servers[1].release, cluster.servers[1].registered = UNREPORTED, False
+        cluster.servers[1].release, cluster.servers[1].registered = PREVIOUS, False
         cluster.restart(1)
         await cluster.world.clock.sleep(LONG_S)
         assert not cluster.servers[1].registered
@@ -58,13 +59,28 @@ def test_the_level_waits_for_the_last_server_and_then_keeps_older_ones_out(tmp_p
     simulate(tmp_path, scenario)
 
 
-def test_the_level_rises_only_as_far_as_the_oldest_server_knows(tmp_path: Path) -> None:
+def test_processes_from_before_the_previous_release_are_refused(tmp_path, monkeypatch) -> None:
     async def scenario(cluster: FakeCluster) -> None:
-        cluster.servers[2].release = Release("0.14.0", HARDWARE)
         cluster.kill(2)
-        await cluster.back(2)
-        await cluster.until(lambda: level_of(cluster.leader().tables) >= HARDWARE)
-        assert cluster.leadership().upgrade.awaits() == ("chunkserver 2 (0.14.0)",)
+        cluster.servers[2].release, cluster.servers[2].registered = TOO_OLD, False
+        cluster.restart(2)
+        await cluster.world.clock.sleep(LONG_S)
+        assert not cluster.servers[2].registered
+        monkeypatch.setattr(sessions, "OURS", TOO_OLD)
+        with pytest.raises(Failure, match=r"runs dfs 0\.19\.0.*install dfs 0\.20\.0 or newer"):
+            async with cluster.client():
+                pass
+
+    simulate(tmp_path, scenario)
+
+
+def test_a_client_refuses_a_cluster_below_its_floor(tmp_path, monkeypatch) -> None:
+    async def scenario(cluster: FakeCluster) -> None:
+        monkeypatch.setattr(sessions, "FLOOR", HIGHEST)
+        with pytest.raises(Failure, match="upgrade it first") as caught:
+            async with cluster.client():
+                pass
+        assert caught.value.code is Code.CONFIG
 
     simulate(tmp_path, scenario)
 
@@ -90,7 +106,7 @@ def test_clients_learn_the_level_while_their_session_goes_on(tmp_path: Path) -> 
         async with cluster.client() as client:
             sessions = client.client.shared.sessions
             await cluster.world.clock.sleep(LONG_S)
-            assert sessions.level == 0
+            assert sessions.level == FLOOR
             cluster.servers[2].release = OURS
             cluster.kill(2)
             await cluster.back(2)
@@ -102,7 +118,8 @@ def test_clients_learn_the_level_while_their_session_goes_on(tmp_path: Path) -> 
 def test_clients_count_for_levels_that_concern_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sessions, "OURS", UNREPORTED)
+    monkeypatch.setattr(sessions, "OURS", PREVIOUS)
+    monkeypatch.setitem(LEVELS, HIGHEST, Level(OURS.version, clients=HIGHEST))
 
     async def scenario(cluster: FakeCluster) -> None:
         async with cluster.client():
@@ -112,9 +129,9 @@ def test_clients_count_for_levels_that_concern_them(
             await cluster.world.clock.sleep(LONG_S)
             (awaited,) = cluster.leadership().upgrade.awaits()
             assert awaited.startswith("clients of an older release: 1 ")
-            assert level_of(cluster.leader().tables) == AT_REST - 1
+            assert level_of(cluster.leader().tables) == FLOOR
         await cluster.until(lambda: has_risen(cluster))
-        with pytest.raises(Failure, match=r"runs dfs 0\.1, which is too old") as caught:
+        with pytest.raises(Failure, match=r"runs dfs 0\.20\.0, which is too old") as caught:
             async with cluster.client():
                 pass
         assert caught.value.code is Code.CONFIG
@@ -132,14 +149,15 @@ def test_an_older_client_is_refused_if_the_level_rises_while_its_session_begins(
         return await open_session(clients, request)
 
     monkeypatch.setattr(Clients, "_open_session", late)
-    monkeypatch.setattr(sessions, "OURS", Release("0.4.0", AT_REST - 1))
+    monkeypatch.setattr(sessions, "OURS", PREVIOUS)
+    monkeypatch.setitem(LEVELS, HIGHEST, Level(OURS.version, clients=HIGHEST))
 
     async def scenario(cluster: FakeCluster) -> None:
         cluster.servers[2].release = OURS
         cluster.kill(2)
         await cluster.back(2)
         assert not has_risen(cluster)
-        with pytest.raises(Failure, match=r"runs dfs 0\.4\.0, which is too old"):
+        with pytest.raises(Failure, match=r"runs dfs 0\.20\.0, which is too old"):
             async with cluster.client():
                 pass
 
@@ -147,5 +165,5 @@ def test_an_older_client_is_refused_if_the_level_rises_while_its_session_begins(
 
 
 def test_no_level_lets_older_clients_in_again() -> None:
-    needed = [level.clients for level in LEVELS]
+    needed = [level.clients for level in LEVELS.values()]
     assert needed == sorted(needed)

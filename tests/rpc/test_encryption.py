@@ -6,6 +6,7 @@ import hashlib
 import hmac
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import msgspec
 import pytest
@@ -128,29 +129,22 @@ def test_an_old_dialler_is_served(stage: Stage) -> None:
     stage.run(main)
 
 
-def test_an_old_acceptor_is_spoken_to_in_the_clear_with_one_warning(
-    stage: Stage, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
-) -> None:
-    expected_logs("of a release that cannot encrypt")
-
+def test_an_acceptor_that_offers_no_certificate_is_refused(stage: Stage) -> None:
     async def main(stage: Stage) -> None:
         endpoint = stage.client_endpoint(ENCRYPTED)
         listener = await stage.server.network.listen("127.0.0.1:0")
         async with trio.open_nursery() as nursery:
-            for _ in range(2):
-                async with trio.open_nursery() as answering:
-                    answering.start_soon(accept, listener.accept)
-                    here = await connect(endpoint, listener.address, nursery)
-                    assert (await here.call(Ask(3), timeout_s=SOON_S)).message == Told(3)
-                    assert not here.is_encrypted
+            nursery.start_soon(accept, listener.accept)
+            with pytest.raises(Failure, match="it offers no certificate"):
+                await connect(endpoint, listener.address, nursery)
             nursery.cancel_scope.cancel()
         listener.close()
 
     async def accept(next_stream: Callable[[], Awaitable[Stream]]) -> None:
-        await old_admission(await next_stream())
+        with suppress(EOFError, OSError):
+            await old_admission(await next_stream())
 
     stage.run(main)
-    assert caplog.text.count("cannot encrypt") == 1
 
 
 # -- what is refused

@@ -76,7 +76,7 @@ from dfs.rpc.codec import encode
 from dfs.rpc.retry import Backoff
 from dfs.rpc.wrong_cluster import difference
 from dfs.runtime import Env
-from dfs.upgrade.levels import OURS
+from dfs.upgrade.levels import FLOOR, LEVELS, OURS
 
 log = logging.getLogger(__name__)
 
@@ -595,6 +595,9 @@ class Sessions:
         answer = await connection.call(message, [held], timeout_s=timeout_s)
         registered: Registered = answer.message
         session.must_not_be_over()
+        if registered.level < FLOOR:
+            text = f"the cluster is older than dfs {LEVELS[FLOOR].release}: upgrade it first"
+            raise Failure(Code.CONFIG, f"{text} (docs/operate/upgrading.md)")
         if locks and not registered.holds:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)

@@ -26,7 +26,6 @@ from dfs.namespace._mass_changes import SUSPICIOUS_FILES, Fate
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode
 from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import ALERT_SCOPES
 from master.history._mass_changes import evidence, scopes
 from master.history._mass_changes.suspects import (
     REMEMBERED_MAX,
@@ -43,7 +42,6 @@ from master.leases.leases import Leases
 from master.own_client import open_own_client
 from master.shared import Shared
 from master.state import _alerts, _occasions, clock_jumps, snapshots
-from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +91,6 @@ class AlertService:
         return Alerts(scopes.open_alerts(self._tables))
 
     async def _dismiss(self, request: Request) -> Done:
-        _occasions.must_have_level(self._tables)
         await commit(self._leases, request.message)
         self._on_change()
         return Done()
@@ -275,11 +272,10 @@ class AlertService:
             files=alert.files + sum(self._counted.get(one) != alert.began_ns for one in found),
             last_ns=max(alert.last_ns, *(one.at_ns for one in found.values())),
         )
-        if level_at_least(tables, ALERT_SCOPES):
-            files = filter(None, (find_inode(tables, inode) for inode in found))
-            owners = dict.fromkeys((*alert.owners, *(file.uid for file in files)))
-            covering = scopes.covering(tables, (*alert.folders, *folders))
-            alert = replace(alert, folders=covering, owners=tuple(owners)[:OWNERS_MAX])
+        files = filter(None, (find_inode(tables, inode) for inode in found))
+        owners = dict.fromkeys((*alert.owners, *(file.uid for file in files)))
+        covering = scopes.covering(tables, (*alert.folders, *folders))
+        alert = replace(alert, folders=covering, owners=tuple(owners)[:OWNERS_MAX])
         for inode in found:
             self._counted.put(inode, alert.began_ns)
         if not alert.number:

@@ -28,7 +28,6 @@ from dfs.messages.common import Done
 from dfs.messages.snapshots import (
     BEFORE_REWIND,
     ON_ALERT,
-    TOO_EARLY,
     CreateSnapshot,
     Creating,
     ListSnapshots,
@@ -65,7 +64,6 @@ from master.state.commands import (
     SweepPast,
     TakeSnapshot,
 )
-from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.mirror.commands import Marked, PutMark
 from master.state.recovery import recovering
@@ -163,7 +161,6 @@ class SnapshotService:
 
     def _must_allow_rewind(self, volume: int, person: int) -> None:
         """At a limit of all people the rewind is refused, since it must not displace another's."""
-        _occasions.must_have_level(self._tables)
         mirror.must_be_writable(self._tables)
         occasional, kept = self._retention.occasional(), Counter[int]()
         for occasion, records in occasional.items():
@@ -194,8 +191,6 @@ class SnapshotService:
         return job
 
     def _must_be_possible(self) -> None:
-        if not level_at_least(self._tables, snapshots.LEVEL):
-            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         if recovering(self._tables) is not None:
             text = "snapshots wait for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
@@ -225,8 +220,6 @@ class SnapshotService:
 
     async def _set_schedule(self, request: Request) -> Done:
         self._must_be_possible()
-        if request.message.schedule.if_changed:
-            _occasions.must_have_level(self._tables)
         await commit(self._leases, request.message)
         self._changed.notify_all()
         return Done()

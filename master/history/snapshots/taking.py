@@ -25,9 +25,6 @@ The snapshot is hidden until then. A leader drops hidden ones that it is not wor
 
 A session with a credential cannot prevent a snapshot. It is waited for until it is ended for its
 delay (`master.access.stalls`). If it is slow, so are all sessions of its volume, and new ones wait.
-
-Clients of an older release cannot pause, so no snapshot is taken while one is there. One that was
-silent meanwhile loses its session when it returns (`admit_old_client`).
 """
 
 from __future__ import annotations
@@ -44,7 +41,6 @@ from dfs._parallel import for_each
 from dfs.errors import Code, Failure
 from dfs.messages.common import Refused
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
-from dfs.namespace.tables import Tables
 from dfs.rpc import Connection
 from master.access.stalls import STALL_S
 from master.chunks.resync import Resync
@@ -82,16 +78,6 @@ def accepted(answer: Any) -> Any:
     if isinstance(answer, Refused):
         raise Failure(Code(answer.code), answer.message, errno=answer.errno)
     return answer
-
-
-def admit_old_client(tables: Tables, leases: Leases, session: int) -> None:
-    """Raise Failure if a client that cannot pause may know of chunks that are frozen by now."""
-    if leases.is_pausing:
-        raise Failure(Code.OVERLOADED, "a snapshot is being taken; ask again")
-    newest, known = next(snapshots.up_to(tables), None), queries.session(tables, session)
-    if newest is not None and known is not None and known.begun_ns <= newest.taken_ns:
-        leases.end_session(session)
-        raise Failure(Code.NO_SESSION, f"session {session:#x} has missed a snapshot")
 
 
 class Taking:
@@ -208,11 +194,6 @@ class Taking:
     async def _ask(
         self, session: int, pauses: bool, connection: Connection, timeout_s: float
     ) -> bool:
-        live = self._sessions.find(session)
-        if live is not None and live.release is not None and live.release.level < snapshots.LEVEL:
-            if not connection.closed.is_set():
-                raise busy(f"{self._name(session)} runs dfs {live.release.version}; upgrade it")
-            return False
         try:
             await connection.call(HandOver(session, pauses), timeout_s=timeout_s)
         except Failure as failure:

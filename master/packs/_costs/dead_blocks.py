@@ -20,14 +20,12 @@ from dfs.chunk import bitmaps
 from dfs.chunk.handles import FILES_END
 from dfs.chunk.recipes import Shape
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.upgrade.levels import SPEED
 from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.following import CHUNKS_MAX, POSITIONS_MAX
 from master.packs.walks import PAGE
 from master.shared import Shared
 from master.state import queries
-from master.state.level import level_at_least
 from master.state.records import Chunk
 
 CANDIDATES_MAX = 8192  # of one walk
@@ -59,7 +57,7 @@ class DeadBlocks:
         self._shapes = shapes
         self._concerns = concerns
         self._first = first
-        self._stop = FILES_END if level_at_least(shared.tables, SPEED) else 0
+        self._stop = FILES_END
         self._candidates: dict[int, _Truncations] = {}  # by handle
 
     @property

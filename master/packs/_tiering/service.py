@@ -2,7 +2,7 @@
 
 Each change reads records and commits new ones, so they take turns. A payment enters the file's
 record and the class's ledger in one command. So a new leader neither pays twice nor exceeds the
-budget. `master.packs.idleness` moves the files. Below level 16 and at a mirror nothing is recorded.
+budget. `master.packs.idleness` moves the files. At a mirror nothing is recorded.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, key, key_number
 from dfs.namespace.tables import Tables
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import TWO_WAY_TIERS
 from master.leases.leases import Leases
 from master.packs._tiering import learning, ledgers, returning
 from master.packs._tiering.census import Census, counting_class, heat_of
@@ -33,7 +32,6 @@ from master.state import _tiering_records as records
 from master.state import volumes
 from master.state._tiering_records import DEMANDS, Demand, Heat, Ledger, PutUses
 from master.state.idleness import NS, grain_s, may_return
-from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror
 from master.tables import SETTINGS
 
@@ -48,7 +46,7 @@ class Tiering:
         self._turn = Lock()
 
     def _is_active(self) -> bool:
-        return level_at_least(self._tables, TWO_WAY_TIERS) and not is_mirror(self._tables)
+        return not is_mirror(self._tables)
 
     def _now_s(self) -> float:
         return self._shared.retention_ns() / NS

@@ -16,8 +16,6 @@ from dfs.messages.operations import Keep, Rename, Unlink
 from dfs.messages.recovery import FetchDump, FindDump
 from dfs.namespace.records import Extent, key
 from dfs.runtime import WriteBatch
-from dfs.upgrade.levels import DUMP_CHANGES
-from master import upgrade
 from master.backup import _recorder, _retention, actions, refounding
 from master.backup import dumps as dumps_module
 from master.backup._changes import Restored
@@ -318,10 +316,8 @@ def test_the_listing_names_the_last_file_and_a_snapshot_needs_no_dump(tmp_path):
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
 
-@pytest.mark.parametrize("cause", ["level", "memory", "store", "deleted dump", "cut dump", "disk"])
+@pytest.mark.parametrize("cause", ["memory", "store", "deleted dump", "cut dump", "disk"])
 def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, cause):
-    if cause == "level":
-        monkeypatch.setattr(upgrade, "HIGHEST", DUMP_CHANGES - 1)
     if cause == "memory":
         monkeypatch.setattr(_recorder, "MOST_BYTES", 20 * KIB)
 

@@ -11,7 +11,6 @@ from chunkserver.data_path import DataPath
 from chunkserver.leader import ControlConnection
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import FetchReplica, ReportChunk, SettleChunk
-from dfs.upgrade.levels import Release
 from master.chunks.early_reports import EarlyReports
 from master.chunks.repair import Repair
 from master.chunks.reports import Reports
@@ -113,18 +112,6 @@ async def test_an_answer_about_an_earlier_state_of_the_chunk_does_not_count(clus
     await cluster.leader().raft.propose(ChangeReplicas((ReplicaChange(handle, 2, (1, 2, 3)),)))
     await early.ask(chunk)
     assert len(early.to_ask(chunk)) == 3
-
-
-@pytest.mark.usefixtures("from_level_0")
-@with_fakes((Reports._take_page, "live.release.level < EARLY_REPORTS", "False"))
-async def test_older_chunkservers_report_at_once_and_are_not_asked(cluster, writer):
-    for id in (1, 4):
-        cluster.servers[id].release = Release("0.12.0", 11)
-    handle = await fail_over(writer, {1: good(), 2: good()})
-    assert len(await members_later(cluster, handle)) == 3
-    assert set(orders(cluster, ReportChunk)) <= {2, 3}
-    known = cluster.leadership().chunkservers
-    assert [id for id in cluster.servers if known.registered(id).reported] == [1, 4]
 
 
 # -- real chunkservers

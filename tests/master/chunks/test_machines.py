@@ -9,10 +9,9 @@ import pytest
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
-from dfs.messages.cluster import GetClusterStatus, RemoveServer
-from dfs.upgrade.levels import MACHINES, OURS, Release
+from dfs.messages.cluster import GetClusterStatus
+from dfs.upgrade.levels import OURS, Release
 from master.state.level import level_at_least
-from master.state.registry import machine_of
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of
 from tests.simulation.world import World
@@ -169,27 +168,3 @@ def test_replicas_on_one_machine_are_reported_as_one_copy(tmp_path: Path) -> Non
         assert (await status(writer)).stuck.startswith("1 chunk waits,")
 
     simulate(tmp_path, scenario, "---")
-
-
-@pytest.mark.usefixtures("from_level_0")
-def test_names_count_at_once_and_are_stored_from_their_level_on(tmp_path: Path) -> None:
-    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
-        assert len(cluster.leadership().chunkservers.place(1, ())[0]) == 2
-        assert machine_of(cluster.leader().tables, 1) == ""
-        cluster.kill(3)
-        cluster.servers[3].release = OURS
-        await cluster.back(3)
-        await cluster.until(lambda: machine_of(cluster.leader().tables, 2) == "a")
-        assert level_at_least(cluster.leader().tables, MACHINES)
-
-        cluster.kill(1)
-        cluster.world.crash("master-1")
-        cluster.world.restart("master-1")
-        await cluster.world.clock.sleep(10)
-        assert cluster.leadership().chunkservers.machines.registered() == 2
-        told = await writer.client.cluster_call(GetClusterStatus())
-        assert [server.machine for server in told.servers] == ["a", "a", ""]
-        await writer.client.cluster_call(RemoveServer(1))
-        assert machine_of(cluster.leader().tables, 1) == ""
-
-    simulate(tmp_path, scenario, "aa-", Release("0.6.0", MACHINES - 1))

@@ -27,7 +27,6 @@ from dfs.messages.common import ROOT, Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import CommitWrite
 from dfs.namespace.records import key
-from dfs.upgrade.levels import Release
 from master.state.queries import chunk_by_handle
 from master.state.records import Packing
 from master.tables import CHUNKS
@@ -396,27 +395,6 @@ def test_a_drained_disk_is_left_to_a_server_that_empties_it(tmp_path: Path) -> N
         await cluster.until(lambda: all(r.disk == "/a" for r in server.replicas.values()))
 
     simulate_disks(tmp_path, scenario)
-
-
-@pytest.mark.usefixtures("from_level_0")
-def test_a_disk_that_a_server_of_an_older_release_cannot_empty_is_emptied(tmp_path: Path) -> None:
-    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
-        chunks = await writer.make(20)
-        server = cluster.servers[1]
-        mine = [c.handle for c in chunks if 1 in servers_of(c)]
-        for handle in mine[::2]:
-            server.replicas[handle].disk = "/b"
-        await set_mode(writer, 1, DRAINING, "/b")
-        await cluster.until(lambda: all(r.disk == "/a" for r in server.replicas.values()))
-        assert sorted(server.replicas) == mine[1::2]
-        await until_sets(writer, lambda c: len(servers_of(c)) == 3)
-        await cluster.world.clock.sleep(1)
-        (told,) = (await status(writer)).servers
-        assert (told.server, told.disk, told.mode, told.replicas) == (1, "/b", DRAINING, 0)
-        await set_mode(writer, 1, IN_SERVICE, "/b")
-        assert (await status(writer)).servers == ()
-
-    simulate_disks(tmp_path, scenario, Release("0.2.0", 1))
 
 
 def test_a_lost_replica_is_made_again(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

@@ -20,6 +20,7 @@ from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.recovery import RecoveryStatus
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import FLOOR
 from master.backup import actions, refounding
 from master.packs import upkeep
 from master.packs.adoption import Adoptions
@@ -416,12 +417,17 @@ def test_no_item_is_compacted_away_that_a_late_recipe_needs(tmp_path) -> None:
 
 
 @pytest.mark.parametrize("away", [long(()), (4,)])
-@pytest.mark.usefixtures("from_level_0")
 def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch, away) -> None:
     world, rise, may_rise = World(1), Upgrade._raise, []
 
-    async def held_back(self: Upgrade) -> bool:
-        return bool(may_rise or level_of(self._tables) < 3) and await rise(self)
+    async def held_back(self: Upgrade, level: int) -> bool:
+        if may_rise:
+            return await rise(self, max(level, FLOOR))
+        has_risen = level_of(self._tables) < 3 and await rise(self, 3)
+        self._needed = FLOOR
+        return has_risen
+
+    monkeypatch.setattr("dfs.client.masters.sessions.FLOOR", 3)
 
     async def main() -> None:
         knobs = Knobs(small_files=False)

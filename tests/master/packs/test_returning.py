@@ -19,9 +19,7 @@ from dfs.messages.operations import MakeLink, Rename
 from dfs.messages.usage import TierUse
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
-from dfs.upgrade.levels import TWO_WAY_TIERS
 from fuse.own_keys import OwnKeys
-from master import upgrade
 from master.packs._tiering.learning import LEEWAY
 from master.state import _tiering_records as records
 from master.state import inode_classes, queries, storage_classes
@@ -347,21 +345,3 @@ def test_kills_neither_exceed_the_budget_nor_lose_a_return(run, seed, expected_l
         await p.cluster.until_agreed()
 
     run(scenario, seed=seed, masters=3)
-
-
-def test_returning_is_refused_until_the_upgrade_is_finished(run, monkeypatch):
-    async def scenario(p: Packs) -> None:
-        await cold_files(p, None, before=2)
-        with pytest.raises(Failure, match=r"when all nodes run dfs 0\.19\.0"):
-            await p.change(returns=AT_ONCE)
-        monkeypatch.setattr(upgrade, "HIGHEST", TWO_WAY_TIERS)
-        await p.cluster.leadership().upgrade.run()
-        await p.change(returns=AT_ONCE)
-        await p.write(b"after", text(9, 2 * BLOCK_BYTES))
-        await later(p, IDLE_DAYS + 3)
-        assert await hot(p) == []
-        await read(p, b"before", b"after")
-        assert await hot(p) == [b"after"]  # the other has no record of where it came from
-
-    monkeypatch.setattr(upgrade, "HIGHEST", TWO_WAY_TIERS - 1)
-    run(scenario)

@@ -11,7 +11,6 @@ import trio
 from dfs.config import Master
 from dfs.errors import Failure
 from dfs.rpc import serve
-from master.raft import membership
 from master.raft.reachability import own_address
 from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import Cluster, address_of, name_of
@@ -23,13 +22,6 @@ ALL = (1, 2, 3)
 @pytest.fixture(autouse=True)
 def _lines_are_expected(expected_logs: ExpectedLogs) -> None:
     expected_logs("cannot be reached where it is registered|it hands over|has gone silent")
-
-
-@pytest.fixture(autouse=True)
-def _all_run_this_release(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """These clusters have no state whose level could rise."""
-    if "older" not in request.node.name:
-        monkeypatch.setattr(membership, "can_move", lambda store: True)
 
 
 def new(id: int) -> str:
@@ -174,37 +166,6 @@ def test_a_member_is_given_another_address_by_hand() -> None:
                 await leader.add_master(id, new(id))
                 await cluster.until(partial(all_know, cluster, {id: new(id)}))
                 nursery.cancel_scope.cancel()
-
-    cluster.run(main)
-
-
-def test_members_keep_their_addresses_while_older_masters_may_be_there() -> None:
-    """Those would take no notice, and have other members than the rest."""
-    cluster = Cluster(seed=1)
-
-    async def main() -> None:
-        await cluster.start()
-        leader = await cluster.leader()
-        await cluster.settled()
-        with pytest.raises(Failure, match="once all nodes run"):
-            await leader.add_master(1, new(1))
-
-    cluster.run(main)
-
-
-def test_a_moved_master_does_not_lead_while_older_masters_may_be_there() -> None:
-    """It could not register its address, so clients and chunkservers would never find it."""
-    cluster = Cluster(seed=1)
-
-    async def main() -> None:
-        await cluster.start()
-        moved = (await cluster.leader()).id
-        await cluster.settled()
-        stop_and_edit(cluster, moved, {i: address_of(i) for i in ALL} | {moved: new(moved)})
-        await cluster.restart(moved)
-        await cluster.world.clock.sleep(10)
-        assert cluster.nodes[moved].out_of_reach(moved)
-        assert (await cluster.leader()).id != moved
 
     cluster.run(main)
 
