@@ -82,7 +82,6 @@ from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
 from master._health.chunkservers import ChunkserverHealth
 from master._health.relief import Relief
-from master.access.removed_files import RemovedFiles
 from master.access.service import VolumeAccess
 from master.access.volumes import VolumeService
 from master.check.service import CheckService
@@ -103,8 +102,8 @@ from master.clients.operations import Operations
 from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
 from master.clients.remains import RemainsKeeper
+from master.clients.removed_files import RemovedFiles
 from master.clients.requests import Clients
-from master.clients.sessions import LiveSessions
 from master.connections import check_connected
 from master.credentials.service import CredentialService
 from master.erasure.cleaning import Parts
@@ -120,6 +119,7 @@ from master.history.trash import Trash
 from master.leases.access_times import AccessTimes
 from master.leases.leases import Leases
 from master.leases.overview import Overview
+from master.leases.sessions import LiveSessions
 from master.locks.overview import LocksOverview
 from master.locks.service import LockService
 from master.locks.table import LockTable

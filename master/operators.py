@@ -59,14 +59,13 @@ from master.chunks.repair import Repair
 from master.chunks.repair_plan import used_fraction
 from master.chunks.repair_queue import Assessment
 from master.chunks.resync import Resync
-from master.chunks.servers import Chunkservers, statuses
+from master.chunks.servers import FREE_LEAST, Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
 from master.connections import required
 from master.history._mass_changes.scopes import open_alerts
 from master.history.snapshots import scheduling
 from master.history.snapshots._fallbacks import fallbacks
 from master.history.snapshots.summary import summary
-from master.history.trash_limits import FREE_LEAST
 from master.mirror.site import status_of
 from master.shards.status import shard_status
 from master.shared import Shared

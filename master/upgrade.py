@@ -27,7 +27,7 @@ from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
 from dfs.upgrade.levels import FLOOR, HIGHEST, LEVELS, Release, refusal
 from master.chunks.servers import Chunkservers
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 from master.raft import formats
 from master.shared import Shared
 from master.state import founding, queries

@@ -74,15 +74,13 @@ LAYERS = {
 # The parts of master, from the bottom up. Each may import only those that stand before it.
 MASTER_LAYERS = (
     *("tables", "store", "connections", "refusals", "meter"),
-    *("state", "raft", "backup", "store_rewriting"),
+    *("state", "scanning", "raft", "backup", "store_rewriting"),
     *("shared", "periodic", "own_client"),
     *("chunks", "_health", "leases", "clients", "locks", "history", "packs"),
     *("usage", "access", "credentials", "search", "shards", "mirror", "erasure", "check"),
     *("gateway_keys", "timekeeping", "upgrade", "operators"),
     *("leadership", "metrics", "server", "command"),
 )
-# The state machine runs these, so a change of their results needs a level (C7).
-PART_OF_THE_STATE = ("master.history.snapshots.view",)
 CYCLE_MODULES = 3  # no more may import each other in a circle
 
 SEAM = "dfs/runtime/"
@@ -343,23 +341,23 @@ def _layer(name: str) -> str:
     return next((layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}.")), "")
 
 
-def upward_imports(modules: Iterable[Module]) -> dict[str, Violation]:
-    """The imports against `MASTER_LAYERS`, each under its line in the list of exceptions."""
-    found = {}
-    for module in (module for module in modules if module.name.startswith("master.")):
-        home = master_layer(module.name)
-        for node in module.nodes(*_IMPORTS):
-            for name in (name for name in _imported_names(node) if name.startswith("master.")):
-                layer = master_layer(name)
-                if MASTER_LAYERS.index(layer) > MASTER_LAYERS.index(home):
-                    text = f"imports {name}, but master.{layer} stands above master.{home}"
-                    found[f"{module.path} {name}"] = module.at(node, text)
-    return found
+def master_layers(module: Module) -> Iterator[Violation]:
+    """A part of master imports only those before it in `MASTER_LAYERS`, even for types.
+
+    Move what both need to the lower part, or give that a Protocol which `master.leadership` fills.
+    """
+    if not module.name.startswith("master."):
+        return
+    home = master_layer(module.name)
+    for node in module.nodes(*_IMPORTS):
+        for name in (name for name in _imported_names(node) if name.startswith("master.")):
+            layer = master_layer(name)
+            if MASTER_LAYERS.index(layer) > MASTER_LAYERS.index(home):
+                text = f"imports {name}, but master.{layer} stands above master.{home}"
+                yield module.at(node, text)
 
 
 def master_layer(name: str) -> str:
-    if any(f"{name}.".startswith(f"{module}.") for module in PART_OF_THE_STATE):
-        return "state"
     layer = name.split(".")[1]
     assert layer in MASTER_LAYERS, (
         f"master.{layer} has no layer. Add it to MASTER_LAYERS in tests/house.py, after all that "
@@ -681,6 +679,7 @@ REPLAY_RULES: tuple[Rule, ...] = (mutable_globals, set_order, identity_order)
 CODE_RULES: tuple[Rule, ...] = (
     import_direction,
     import_layers,
+    master_layers,
     function_length,
     module_length,
     module_docstring,

@@ -90,6 +90,8 @@ CAUGHT = [
     (house.import_layers, "dfs/gateway/accounts/x.py", "from dfs.gateway import web"),
     (house.import_layers, "dfs/client/x.py", "import dfs.files.user_files"),
     (house.import_layers, "dfs/files/x.py", "from dfs.gateway.common import rights"),
+    (house.master_layers, "master/state/x.py", "from master.leases.gate import Gate"),
+    (house.master_layers, "master/chunks/x.py", "if TYPE_CHECKING:\n    from master import packs"),
     (house.function_length, CODE, LONG_FUNCTION),
     (house.module_length, CODE, "x = 1\n" * (house.MODULE_LINES + 1)),
     (house.module_length, TEST, "x = 1\n" * (house.MODULE_LINES + 1)),
@@ -135,6 +137,7 @@ CAUGHT = [
 PASSED = [
     (house.import_direction, "master/x.py", "from dfs.errors import Failure\nimport master.y"),
     (house.import_layers, "dfs/gateway/web/x.py", "from dfs.gateway.accounts import tokens"),
+    (house.master_layers, "master/packs/x.py", "from master.chunks import servers"),
     (house.module_docstring, CODE, ""),
     (house.seams, "dfs/runtime/real/x.py", "import socket, time, threading"),
     (house.seams, CODE, "import trio\nx = trio.Event()\ny = trio.sleep_forever()"),
@@ -250,15 +253,10 @@ def test_documents_name_files_that_exist() -> None:
 
 
 PRIVATE_NAMES = "tests/lists/shared_private_names.txt"
-UPWARD_IMPORTS = "tests/lists/upward_imports.txt"
 
 SHARED = f"""\
 An underscore on a name means "only this module". Do not add to {PRIVATE_NAMES}.
 Drop the underscore of what several modules share."""
-UPWARD = f"""\
-A part of master imports only those before it in MASTER_LAYERS (tests/house.py), even for types.
-Do not add to {UPWARD_IMPORTS}. Move what both need to the lower part, or give the lower
-part a callback (`master.connections.required`) or a Protocol that master/leadership.py fills."""
 
 
 def require_none(found, advice):
@@ -275,16 +273,8 @@ def check_private_names(modules, exceptions):
     check_exceptions(names.foreign_private_names(modules), exceptions, PRIVATE_NAMES, SHARED)
 
 
-def check_layers(modules, exceptions):
-    check_exceptions(house.upward_imports(modules), exceptions, UPWARD_IMPORTS, UPWARD)
-
-
 def test_underscore_names_stay_in_their_module(code):
     check_private_names(code, listed(PRIVATE_NAMES))
-
-
-def test_master_keeps_its_layers(code):
-    check_layers(code, listed(UPWARD_IMPORTS))
 
 
 def test_the_architecture_has_the_layers_of_master_in_their_order():
@@ -295,15 +285,11 @@ def test_the_architecture_has_the_layers_of_master_in_their_order():
 
 @pytest.mark.parametrize(
     ("path", "advice"),
-    [(PRIVATE_NAMES, SHARED), (UPWARD_IMPORTS, UPWARD), (KNOW_SHARDS, SHARDS)],
-    ids=["names", "imports", "shards"],
+    [(PRIVATE_NAMES, SHARED), (KNOW_SHARDS, SHARDS)],
+    ids=["names", "shards"],
 )
 def test_a_list_of_exceptions_only_shrinks(path, advice):
     require_none(added_entries(path), f"{advice}\nRemove these lines from {path} again:")
-
-
-def modules_of(sources):
-    return [Module(path, source) for path, source in sources.items()]
 
 
 OWNER = Module(
@@ -337,29 +323,9 @@ def test_private_modules_and_the_underscores_of_libraries_may_be_used():
         check_private_names(modules, {"dfs/user.py _shut"})
 
 
-@pytest.mark.parametrize(
-    ("path", "source"),
-    [
-        ("master/state/x.py", "from master.leases.gate import Gate"),
-        ("master/state/x.py", "from master.history.snapshots import taking"),
-        ("master/history/snapshots/view.py", "from master.shared import Shared"),
-        ("master/chunks/x.py", "if TYPE_CHECKING:\n    from master import packs"),
-        ("master/store.py", "import master.server"),
-    ],
-)
-def test_an_import_against_the_layers_of_master_fails(path, source):
-    with pytest.raises(pytest.fail.Exception, match=rf"{path}:\d: imports .* stands above"):
-        check_layers([Module(path, source)], set())
-
-
-def test_imports_down_the_layers_pass_and_a_new_part_needs_a_layer():
-    sources = {
-        "master/packs/x.py": "from master.chunks import servers\nimport master.packs.y",
-        "master/state/x.py": "from master.history.snapshots.view import View",
-    }
-    check_layers(modules_of(sources), set())
+def test_a_new_part_of_master_needs_a_layer():
     with pytest.raises(AssertionError, match="Add it to MASTER_LAYERS"):
-        check_layers([Module("master/_new.py", "")], set())
+        list(house.master_layers(Module("master/new.py", "")))
 
 
 def test_a_list_that_grows_is_noticed_even_after_a_commit(tmp_path):

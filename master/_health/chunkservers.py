@@ -17,10 +17,10 @@ from collections.abc import Iterator, Mapping, Sequence
 import trio
 
 from dfs.messages._health import NAMED_MAX, DiskEvidence
-from master._health.conditions import Outages
 from master._health.links import LinkTests
 from master._health.relief import Relief
 from master._health.verdicts import SUSPECT_ONE_IN, Part, Verdicts, outliers
+from master.chunks.conditions import Outages
 from master.chunks.servers import Chunkservers, LiveServer, by_machine
 from master.shared import Shared
 

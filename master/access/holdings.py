@@ -24,8 +24,8 @@ from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handler, Request
 from master.access import ownership_proofs
 from master.access.scope import Scope, selected
-from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
 from master.state import credentials

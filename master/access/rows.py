@@ -27,11 +27,11 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import INODES, Readable
 from dfs.rpc import Request
 from master.access.scope import Scope
-from master.history.snapshots.scans import Scans
 from master.leases import row_replies
 from master.leases._queues import queued_part
 from master.leases.grants import LeaseGranter, LeaseSource
 from master.state import credentials
+from master.state.snapshots.scans import Scans
 
 ROOTS_CACHED = 256
 LISTED_MAX = 8192  # after so many names, the rest of a request is left out

@@ -27,8 +27,6 @@ from dfs.namespace.records import Inode, key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.snapshot_inodes import SNAPSHOTS, is_history, is_link, is_listing, present_of
 from dfs.namespace.tables import INODES, Readable
-from master.history.snapshots.scans import Scans
-from master.history.snapshots.view import Subtree, View
 from master.state import (
     credentials,
     name_index,
@@ -38,6 +36,8 @@ from master.state import (
     volume_borders,
     volumes,
 )
+from master.state.snapshots.scans import Scans
+from master.state.snapshots.view import Subtree, View
 
 CHECKED_AT_ONCE = 1024
 NAMES_TRIED = 64  # of a file with many links

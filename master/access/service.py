@@ -38,15 +38,15 @@ from master.access.scope import Scope, selected
 from master.access.space import SpaceGuard
 from master.access.stalls import LOOK_S, Stalls
 from master.chunks.servers import Chunkservers
-from master.clients.sessions import LiveSessions
-from master.history.snapshots.scans import Scans
 from master.history.trash import Trash
 from master.leases.grants import LeaseGranter
 from master.leases.leases import CLEARED_AT_ONCE, Leases
+from master.leases.sessions import LiveSessions
 from master.locks.table import LockTable
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import quota_use
+from master.state.snapshots.scans import Scans
 from master.usage.retention import Retention
 
 Rule = Callable[[Scope, Handler, Request], Any]

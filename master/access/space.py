@@ -28,7 +28,7 @@ from functools import cache
 
 from dfs.errors import Code, Failure
 from dfs.messages.volumes import Volume
-from master.chunks.servers import Chunkservers
+from master.chunks.servers import FREE_LEAST, Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.history import trash_limits
@@ -139,16 +139,14 @@ class SpaceGuard:
         if not trash.count(self._tables) and not snapshots.catalog(self._tables).kept:
             return False
         total, free = self._chunkservers.space()
-        return (
-            free < margin * trash_limits.FREE_LEAST * total and not self._chunkservers.gathering()
-        )
+        return free < margin * FREE_LEAST * total and not self._chunkservers.gathering()
 
     def _size_max(self) -> float:
         """Return how many bytes one volume may hold now, with its history."""
         total, free = self._chunkservers.space()
         if not total or self._chunkservers.gathering():
             return math.inf
-        headroom = free - MARGIN * trash_limits.FREE_LEAST * total
+        headroom = free - MARGIN * FREE_LEAST * total
         if headroom > SMALL_SHARE * total:  # clones and packs make volumes larger than their disks
             return math.inf
         return max(HEADROOM_TIMES * headroom, SMALL_SHARE * total)

@@ -17,15 +17,14 @@ from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Code, ignoring
 from dfs.namespace import extents
 from master.chunks.servers import Chunkservers
-from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.leases.sessions import STALL_S, LiveSessions
 from master.shared import Shared
 from master.state import credentials, queries
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
 
-STALL_S = 60.0
 LOOK_S = 1.0
 EXCUSE_S = 10.0  # so often the files of a session that owes an answer are looked at
 CHUNKS_LOOKED_AT = 4096

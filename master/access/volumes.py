@@ -9,7 +9,7 @@ from dfs.messages.credentials import CredentialState
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus
 from dfs.rpc import Handlers, Request
 from master.access.space import SpaceGuard
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
 from master.shared import Shared

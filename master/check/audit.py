@@ -29,11 +29,9 @@ from dfs.rpc import Pool
 from master import tables as names
 from master.check.bodies import Bodies
 from master.check.collector import FindingCollector
-from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.check.merging import Pages, merged
 from master.check.overlays import LOSSES, borrowing_files
 from master.check.packs import files_of, find_packs
-from master.check.paths import Paths
 from master.check.replica_queries import ReplicaQueries
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
 from master.check.runner import LANE, CheckRunner, Slice
@@ -42,6 +40,8 @@ from master.check.state import check_state
 from master.check.volumes import UncountedBlocks
 from master.chunks.servers import Chunkservers
 from master.raft.snapshots import remove_store
+from master.scanning.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
+from master.scanning.paths import Paths
 from master.shared import Shared
 from master.state import queries, records
 from master.state.records import Chunk

@@ -22,11 +22,11 @@ from dfs.namespace.records import decode_blob, key2
 from dfs.namespace.tables import Tables
 from dfs.rpc.codec import Message
 from master.check.collector import FindingCollector
-from master.check.findings import Found, Kind, Rebuild, Rewrite
 from master.check.packs import readable
 from master.check.replicas import Row, Servers, lost_blocks, serving
 from master.chunks.servers import Chunkservers
 from master.packs.placing import Placing
+from master.scanning.findings import Found, Kind, Rebuild, Rewrite
 from master.shared import Shared
 from master.state import packs, storage_classes, unreadable_packs
 from master.state.chunkmap import find_chunk

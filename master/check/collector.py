@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Mapping
 
 from dfs.messages.checking import Finding
-from master.check.findings import Found, Kind, Remedy, describe, severity_of
-from master.check.paths import Paths
 from master.check.snapshot_paths import SnapshotPaths
+from master.scanning.findings import Found, Kind, Remedy, describe, severity_of
+from master.scanning.paths import Paths
 
 
 class FindingCollector:

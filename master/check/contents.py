@@ -28,10 +28,10 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.check.overlays import Maps, impossible_map
 from master.check.packs import PackRows, impossible_packing
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.state import records
 from master.state.chunkmap import ERASED_TAIL
 from master.state.commands import AdjustInode, MendRecords

@@ -14,8 +14,8 @@ from dfs.messages.volumes import Volume
 from dfs.namespace.records import decode_blob, key, key_number
 from dfs.namespace.tables import Tables
 from dfs.rpc.codec import decode_as
-from master.check import findings
-from master.check.findings import Event, Kind, Unreadable, decoded
+from master.scanning import findings
+from master.scanning.findings import Event, Kind, Unreadable, decoded
 from master.state import credentials, remains, reservations, volumes
 from master.state.records import decode_number
 from master.tables import SESSIONS, SETTINGS

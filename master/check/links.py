@@ -21,10 +21,10 @@ from dfs.layout import ROOT_INODE
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadable, decoded
 from master.check.names import Misplaced, drop_name, unname
-from master.check.table_reader import END, find_inode, is_directory
+from master.scanning import findings
+from master.scanning.findings import RECORDS_PER_TICK, Event, Found, Kind, Unreadable, decoded
+from master.scanning.table_reader import END, find_inode, is_directory
 from master.state import trash
 from master.state.commands import AdjustInode, AttachInode
 from master.state.records import Orphan, OrphanKind

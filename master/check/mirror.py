@@ -9,11 +9,11 @@ from functools import partial
 from dfs.messages.mirror import Site
 from dfs.namespace.records import key
 from dfs.namespace.tables import Tables
-from master.check import findings
 from master.check.contents import Extents
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.past import starting_with
 from master.leases.dry_run import Scratch
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state.mirror import landing, records
 from master.state.mirror.commands import LandRows, Marked
 from master.state.records import decode_number

@@ -24,10 +24,10 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.table_reader import NUMBER_BYTES, find_inode, is_directory
 from master.check.volumes import check_border
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning.table_reader import NUMBER_BYTES, find_inode, is_directory
 from master.state.commands import AdjustInode, MendRecords, RecordChange
 
 KNOWN_MAX = 65_536  # directories remembered as part of the tree

@@ -17,8 +17,8 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.namespace.records import Extent, key, key_number
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state import past, snapshots
 from master.state.commands import MendRecords
 from master.state.past import Old

@@ -27,9 +27,9 @@ from dfs.messages.packs import FoundBody
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
 from dfs.namespace.tables import Tables
 from dfs.rpc.codec import encode
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.overlays import all_extents
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state import _tiering_records, leftovers, packs, records, snapshots
 from master.state.chunkmap import find_chunk
 from master.state.commands import MendRecords, RecordChange

@@ -24,9 +24,9 @@ from dfs.namespace import records as rows
 from dfs.namespace.records import FORMAT, NUMBER_END, Extent, Inode, key, key_number
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.check import findings
 from master.check.contents import Extents
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state import past, snapshots
 from master.state.commands import MendRecords
 from master.state.past import INDEX, PAST, Old

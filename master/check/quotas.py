@@ -12,8 +12,8 @@ from dfs.namespace.quotas import uses
 from dfs.namespace.records import Inode, key, key_number
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state.commands import MendRecords
 from master.state.quota_use import Quota, decode_reservation
 

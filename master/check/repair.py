@@ -21,8 +21,17 @@ from dfs.namespace.records import key2, key_number
 from dfs.namespace.tables import ROW_TABLES
 from master import tables as names
 from master.check.audit import Audit
-from master.check.findings import Discard, Found, Kind, Rebuild, Remedy, ResyncChunk, Rewrite, put
 from master.leases.leases import Leases
+from master.scanning.findings import (
+    Discard,
+    Found,
+    Kind,
+    Rebuild,
+    Remedy,
+    ResyncChunk,
+    Rewrite,
+    put,
+)
 from master.state import records
 from master.state.commands import AdjustInode, AttachInode, MendRecords
 

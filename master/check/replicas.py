@@ -19,7 +19,7 @@ from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, runs_in
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
-from master.check.findings import Discard, Found, Kind, ResyncChunk, about_chunk
+from master.scanning.findings import Discard, Found, Kind, ResyncChunk, about_chunk
 from master.state.records import Chunk
 
 _SERVES = (ReplicaState.SETTLED,)

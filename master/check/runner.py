@@ -13,7 +13,7 @@ from functools import partial
 
 from dfs.config import MasterLimits
 from dfs.runtime import Env
-from master.check.findings import Event, Found
+from master.scanning.findings import Event, Found
 
 LANE = "check"
 _FINDINGS_PER_SLICE = 64

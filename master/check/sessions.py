@@ -13,9 +13,9 @@ from functools import partial
 from dfs.namespace.records import NUMBER_END, Inode, key, key2, key_number
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
-from master.check.table_reader import Rows
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning.table_reader import Rows
 from master.state import trash
 from master.state.commands import RecordChange
 from master.state.mirror.pins import is_pin

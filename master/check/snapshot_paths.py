@@ -15,8 +15,8 @@ from dfs.layout import CHUNK_BYTES
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import Extent, key, key_number
 from dfs.namespace.tables import EXTENTS, Readable
-from master.check.findings import Found, Unreadable, decoded
-from master.check.paths import Paths, find_below
+from master.scanning.findings import Found, Unreadable, decoded
+from master.scanning.paths import Paths, find_below
 from master.state import past, snapshots
 from master.state.past import AsOf, Old
 from master.state.records import Chunk

@@ -21,18 +21,19 @@ from dfs.layout import ROOT_INODE
 from dfs.namespace.records import Inode, key, key_number, new_inode
 from dfs.namespace.tables import Tables
 from master import tables as names
-from master.check import contents, findings, mirror
+from master.check import contents, mirror
 from master.check.contents import Chunks, Extents, Record
 from master.check.credentials import check_credentials
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.links import Links
 from master.check.names import Names
 from master.check.packs import PackRows
 from master.check.past import Snapshots
 from master.check.quotas import QuotaUse
 from master.check.sessions import Leftovers, check_answers, check_orphans, check_sessions
-from master.check.table_reader import END, Rows
 from master.check.trash import TrashRecords
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
+from master.scanning.table_reader import END, Rows
 from master.state import records
 from master.state.commands import AdjustCounts, MendRecords
 from master.state.mirror.pins import is_pin

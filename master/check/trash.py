@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 
 from dfs.namespace.records import key, key_number
 from dfs.namespace.tables import INODES, Readable
-from master.check import findings
-from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.past import starting_with
+from master.scanning import findings
+from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state import evictions, name_ages, trash_usage
 from master.state.trash import Lost, openings, records, trees
 from master.state.trash_usage import Share

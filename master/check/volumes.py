@@ -20,8 +20,8 @@ from dfs.namespace import extents
 from dfs.namespace.records import Inode
 from dfs.namespace.tables import Tables
 from dfs.rpc import Pool
-from master.check.findings import Found, Kind, about_chunk
 from master.check.replicas import Row
+from master.scanning.findings import Found, Kind, about_chunk
 from master.shared import Shared
 from master.state import snapshots, volumes
 from master.state.records import Chunk

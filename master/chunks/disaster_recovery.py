@@ -33,7 +33,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol
 
 import trio
 
@@ -56,13 +56,12 @@ from dfs.rpc import Connection, Handlers, Request
 from master import tables as names
 from master.chunks.overlay_recovery import WrittenOverlays
 from master.chunks.servers import Chunkservers
-from master.history.snapshots import damage
-from master.packs.search import PackSearch
 from master.shared import Shared
 from master.state import deferred_sizes, queries
 from master.state.commands import Adoption, AdoptReplicas, CloseEnd, EndRecovery
 from master.state.records import Base, Chunk
 from master.state.recovery import recovering
+from master.state.snapshots import damage
 
 log = logging.getLogger(__name__)
 
@@ -95,15 +94,34 @@ class Learned:
     adopted: Handles = field(default_factory=Handles)  # chunks that have got a new version
 
 
+class PackSearch(Protocol):
+    """What a recovery needs of `master.packs.search`, which has the meanings."""
+
+    is_on: bool
+    problem: str
+    incomplete: int
+
+    @property
+    def is_settled(self) -> bool: ...
+
+    def is_readable(self, chunk: Chunk) -> bool: ...
+
+    def waits_for(self) -> str: ...
+
+    async def report(self, message: ReportReplicas) -> None: ...
+
+    async def until_settled(self, timeout_s: float) -> None: ...
+
+    async def finish(self) -> None: ...
+
+
 class Recovery:
     """The recovery, as one leader sees it."""
 
-    def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, search: PackSearch | None = None
-    ) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, search: PackSearch) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers = chunkservers
-        self.search = search or PackSearch.idle(shared, chunkservers)
+        self.search = search
         self._learned = Learned()
         self.overlays = WrittenOverlays(shared)
         # An earlier leader may have taken a version from only some of the servers that have it.
@@ -307,7 +325,7 @@ class Recovery:
 
     def _lacks(self, chunk: Chunk) -> bool:
         if chunk.packing is not None:
-            return not self.search.adoptions.is_readable(chunk)
+            return not self.search.is_readable(chunk)
         return not (chunk.fresh or chunk.handle in self._learned.found)
 
     def _lacks_base(self, base: Base) -> bool:

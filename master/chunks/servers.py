@@ -56,8 +56,8 @@ from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
 from dfs.runtime._pools import FileSystemSizes
 from dfs.upgrade.levels import Release
-from master._health.conditions import Condition
 from master.chunks import _copysets, disk_epochs, placement
+from master.chunks.conditions import Condition
 from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
@@ -71,6 +71,7 @@ from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)
 
+FREE_LEAST = 0.1  # the low watermark: this share of the cluster's capacity is free
 CALLBACK_TIMEOUT_S = 2.0
 FENCE_AGAIN_S = 0.25  # seconds until a server is asked again that could not be asked
 STALLED_S = 1.0  # a server without progress for so many seconds gets no new chunks

@@ -2,6 +2,6 @@
 
 - `requests` answers reads that are not about rows; `names` and `quotas` list these.
 - `operations` commits changes, as long as `disk_space` allows.
-- `sessions` knows which clients are alive, and what they have open.
-- `reaper` ends the other sessions, and frees files that nobody can reach.
+- `reaper` ends the sessions of silent clients, and frees files that nobody can reach.
+- `clones` and `removed_files` end the write access of credentials to shared and removed chunks.
 """

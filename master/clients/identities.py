@@ -24,12 +24,12 @@ from dfs.namespace.records import NUMBER_END
 from dfs.namespace.site_rows import is_name
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import CLOSED_PAST
-from master.history.snapshots.view import View
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import name_index
 from master.state.identities import records
 from master.state.level import level_at_least
+from master.state.snapshots.view import View
 
 
 class IdentityService:

@@ -50,15 +50,14 @@ from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
-from master.chunks.servers import Chunkservers
+from master.chunks.servers import FREE_LEAST, Chunkservers
+from master.clients.clones import CloneSealer
 from master.clients.disk_space import DiskSpace
-from master.clients.sessions import LiveSessions
 from master.connections import required
-from master.credentials.clones import CloneSealer
-from master.history.snapshots.taking import accepted
-from master.history.trash_limits import FREE_LEAST
+from master.leases.committing import accepted
 from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import _quota_moves, queries, storage_classes

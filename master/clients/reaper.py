@@ -21,12 +21,12 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.namespace.queries import find_inode
-from master.access.removed_files import RemovedFiles
 from master.clients._abandoned_quotas import AbandonedQuotas
 from master.clients.remains import RemainsKeeper
-from master.clients.sessions import LiveSessions
+from master.clients.removed_files import RemovedFiles
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ReapOrphans

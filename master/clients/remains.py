@@ -19,9 +19,9 @@ from dfs.messages.remains import DropRemains, Inherit, Inherited, Predecessor
 from dfs.namespace.locks import EVERY_LOCK, Locks
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import REMAINS
-from master.clients.sessions import LiveSessions
 from master.connections import required
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.shared import Shared
 from master.state import credentials, queries, remains
 from master.state.commands import EndSession

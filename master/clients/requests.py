@@ -38,11 +38,10 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
 from master.clients.remains import RemainsKeeper
-from master.clients.sessions import LiveSession, LiveSessions
 from master.connections import required
-from master.history.snapshots.taking import commit
-from master.history.snapshots.view import showing
+from master.leases.committing import commit
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSession, LiveSessions
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
 from master.state import audit, queries, quota_use, shards, snapshots, trash, trash_usage
@@ -50,6 +49,7 @@ from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.erasure import records as erasures
 from master.state.level import level_of
 from master.state.mirror import records as mirror
+from master.state.snapshots.view import showing
 
 log = logging.getLogger(__name__)
 

@@ -28,7 +28,7 @@ from dfs.rpc import Handlers, Request
 from dfs.rpc.admission import limited_connections
 from dfs.rpc.service import at_work
 from master.credentials.byte_shares import ByteShares
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credential_commands, credentials, founding, snapshots, volumes

@@ -3,7 +3,7 @@
 `master.access` has decided that the credential may read them. It gets a write token for a chunk
 that it has reserved, and for an unshared chunk of a file that it may write. After a `chmod`, a
 write token lasts until it expires. Snapshots and clones end it at once (`chunkserver.admission`,
-`master.credentials.clones`), and a removal within seconds (`master.access.removed_files`).
+`master.clients.clones`), and a removal within seconds (`master.clients.removed_files`).
 """
 
 from __future__ import annotations

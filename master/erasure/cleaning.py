@@ -24,10 +24,10 @@ from dfs.namespace.records import key, key_number
 from dfs.rpc import Connection
 from master.chunks.servers import Chunkservers
 from master.clients.reaper import Reaper
-from master.clients.sessions import LiveSessions
 from master.erasure.ledger import Ledger
 from master.erasure.names import paged, prefixed
 from master.history.audit import AuditService
+from master.leases.sessions import LiveSessions
 from master.packs.service import PackService
 from master.search import SearchDirectory
 from master.state import feed, queries, search, snapshots

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state.erasure import records

@@ -26,7 +26,7 @@ from master.erasure.ledger import Ledger
 from master.erasure.names import Name, old_rows, paced, paged, prefixed
 from master.erasure.planning import Handover, Planner
 from master.erasure.selection import Scope, Selection, lock_on, select_superseded
-from master.history.snapshots.taking import accepted
+from master.leases.committing import accepted
 from master.state import expiring_notes, name_ages, past, trash
 from master.state.erasure import records
 from master.state.erasure._webdav_notes import DropVacated

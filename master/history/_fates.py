@@ -21,11 +21,11 @@ from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable, 
 from master.history._differences import OpenTree
 from master.history._private import sight
 from master.history.restore_steps import inode_at
-from master.history.snapshots.view import View
 from master.state import name_index, snapshots, trash
 from master.state.erasure import records as erasures
 from master.state.identities import records as identities
 from master.state.past import AsOf, is_named
+from master.state.snapshots.view import View
 
 CHUNKS_MAX = 4096  # that one request compares; a larger file is judged by its version
 XATTRS_MAX = 32  # of one file that only root can set

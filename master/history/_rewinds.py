@@ -22,10 +22,10 @@ from dfs.messages._rewind import (
 )
 from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
-from master.clients.sessions import LiveSessions
 from master.history import _fates
 from master.history._differences import Page
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.shared import Shared
 from master.state import name_index, queries, quota_use, volume_holds
 from master.state.mirror import records as mirror

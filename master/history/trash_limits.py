@@ -44,7 +44,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, key2, range_of
 from dfs.namespace.tables import EXTENTS
 from master.chunks.deletions import DELETED_S, grace_s_of
-from master.chunks.servers import Chunkservers, LiveServer
+from master.chunks.servers import FREE_LEAST, Chunkservers, LiveServer
 from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.history._trash_by_age import TrashByAge
@@ -63,8 +63,8 @@ log = logging.getLogger(__name__)
 
 NAMES_MAX = 1_000_000
 CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
-FREE_LEAST = 0.1  # the low watermark: this share of the cluster's capacity is free
-FREED_LEAST = 0.01  # the high watermark is so much above it; volumes are blocked up to there
+# The high watermark is so much above `FREE_LEAST`. Volumes are blocked up to there.
+FREED_LEAST = 0.01
 # The masters' watermark, as a factor of the reserve at which writers wait. Volumes stop at 1.1.
 _MASTERS_MARGIN = 1.15
 AT_ONCE = 256  # names that are purged together

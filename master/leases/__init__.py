@@ -6,5 +6,6 @@
 - `gate` lets changes pass once no client caches the old rows. `speculative_state` computes which
   rows an operation will change.
 - `contention` counts which inodes several clients want, and `overdue` which recalls are unanswered.
+- `sessions` knows which clients are alive, and what they have open.
 - `size_recovery` commits the deferred sizes of dead clients. `overview` answers operators.
 """

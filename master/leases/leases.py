@@ -36,10 +36,7 @@ from dfs.namespace.records import decode_entry, key
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
-from master.clients.sessions import LiveSessions
 from master.connections import required
-from master.history.snapshots.scans import Scans, Unfinished
-from master.history.snapshots.view import showing
 from master.leases import row_replies
 from master.leases._delayed_rows import DelayedRows
 from master.leases._followers import Followers
@@ -52,6 +49,7 @@ from master.leases.holders import LeaseHolders
 from master.leases.lease_clock import LeaseClock
 from master.leases.overdue import OverdueRecalls
 from master.leases.postponed import Postponed, RequestRecalls
+from master.leases.sessions import LiveSessions
 from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
 from master.leases.table import LeaseTable
 from master.raft.proposals import Waiter
@@ -60,6 +58,8 @@ from master.state import queries, volume_holds, volumes
 from master.state.commands import NoteSilence
 from master.state.mirror import records as mirror
 from master.state.repair import LOST_NAME
+from master.state.snapshots.scans import Scans, Unfinished
+from master.state.snapshots.view import showing
 
 log = logging.getLogger(__name__)
 

@@ -29,10 +29,10 @@ from dfs.messages.sessions import (
 from dfs.namespace.queries import find_inode
 from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
-from master.check.paths import Paths
-from master.clients.sessions import LiveSession, LiveSessions
 from master.leases._followers import Followed
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSession, LiveSessions
+from master.scanning.paths import Paths
 from master.shared import Shared
 from master.state import queries, volumes
 

@@ -19,8 +19,8 @@ from dfs.errors import Code, Failure, first_failure
 from dfs.messages.sizes import AnnounceSize, NewSize, SizeTaken
 from dfs.namespace.queries import find_inode
 from dfs.rpc import Connection, Handlers, Request
-from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.shared import Shared
 
 

@@ -19,8 +19,8 @@ from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import DENTRIES, Readable
 from dfs.runtime.write_ahead_log import merged
 from dfs.upgrade.levels import PLAIN_NAMES
-from master.history.snapshots.view import View
 from master.state.level import level_at_least
+from master.state.snapshots.view import View
 
 Touched = dict[int, frozenset[bytes]]  # inode -> its names that change
 

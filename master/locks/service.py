@@ -34,9 +34,9 @@ from dfs.namespace.locks import Locks, exclude, with_lock
 from dfs.rpc import Connection, Handlers, Request
 from dfs.runtime.broadcast import Broadcast
 from master.clients.remains import RemainsKeeper
-from master.clients.sessions import LiveSessions
 from master.leases.contention import Contention
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.locks import _volumes
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared

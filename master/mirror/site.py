@@ -16,7 +16,7 @@ from dfs.rpc.service import at_work
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.shielding import run_shielded
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state.erasure import records as erasures

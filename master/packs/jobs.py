@@ -27,7 +27,7 @@ from master.chunks.replica_notes import Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
 from master.chunks.work_queue import Group
-from master.history.snapshots.taking import accepted
+from master.leases.committing import accepted
 from master.packs.placing import Placing
 from master.shared import Shared
 from master.state import packs, queries

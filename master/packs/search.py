@@ -30,14 +30,12 @@ from dfs.errors import Failure
 from dfs.messages.cluster import ReportReplicas
 from dfs.namespace.records import NUMBER_END
 from dfs.runtime.broadcast import Broadcast
-from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
 from master.packs.adoption import Adoptions
 from master.packs.census import chunks_after
 from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
-from master.packs.placing import Placing
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import leftovers, packs, queries, storage_classes
@@ -78,18 +76,14 @@ class PackSearch:
         self.lacking = 0  # chunks without data, for which the search goes on
         self.is_on = leftovers.search(self._tables) is not None
 
-    @staticmethod
-    def idle(shared: Shared, chunkservers: Chunkservers) -> PackSearch:
-        """Return one that does not search, for a recovery without the leader's other parts."""
-        parts = Resync(shared, chunkservers), Placing(shared, chunkservers)
-        search = PackSearch(shared, chunkservers, Jobs(shared, chunkservers, *parts))
-        search.is_on = False
-        return search
-
     @property
     def is_settled(self) -> bool:
         """Whether the state has all that the reported servers and the buckets have."""
         return not self.is_on or (self._due_at == math.inf and not self._is_running)
+
+    def is_readable(self, chunk: Chunk) -> bool:
+        """Whether the packs of a packed chunk are complete enough to read it."""
+        return self.adoptions.is_readable(chunk)
 
     async def report(self, message: ReportReplicas) -> None:
         """Learn from a page of a server's report. Raises Failure."""

@@ -16,7 +16,7 @@ from dfs.messages.common import Done
 from dfs.messages.shards import Hold, HoldVolume
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import volumes

@@ -18,9 +18,9 @@ from dfs.messages.metadata import OpenSession
 from dfs.messages.shards import BindVolume, GetJunctions, Junctions, PutShard
 from dfs.rpc import Handler, Handlers, Request
 from dfs.rpc.service import at_work
-from master.clients.sessions import LiveSession, LiveSessions
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSession, LiveSessions
 from master.shared import Shared
 from master.state import credentials, queries, shards
 from master.state.mirror.records import must_be_whole

@@ -50,7 +50,6 @@ from dfs.upgrade.levels import (
     REWIND,
     SPEED,
 )
-from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     _alerts,
     _occasions,
@@ -150,6 +149,7 @@ from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
 from master.state.mirror._volumes import follow_volume
+from master.state.snapshots import view
 from master.state.transaction import Observer, Transaction
 from master.state.trash import _read_only
 

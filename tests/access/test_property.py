@@ -18,7 +18,7 @@ from dfs.gateway.web.routes import ROUTES
 from fuse.past import Past
 from master.history import _private, trash
 from master.history._private import Sight
-from master.history.snapshots import view
+from master.state.snapshots import view
 from master.state.trash import fates, heirs, openings
 from tests.access import routes
 from tests.access.past_world import PastWorld

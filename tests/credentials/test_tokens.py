@@ -25,7 +25,7 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import GetChunks
 from dfs.messages.new_chunks import CreateChunks, FirstData
 from dfs.messages.operations import AllocateChunks, CloneChunks, CommitWrite, SetAttributes
-from master.credentials.clones import CloneSealer
+from master.clients.clones import CloneSealer
 from master.state import chunks
 from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.support.scenarios import content, read_file, write_file

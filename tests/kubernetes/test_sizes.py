@@ -8,6 +8,7 @@ import yaml
 
 from dfs.config import ChunkserverLimits, MasterLimits, Raft
 from master.backup._retention import budget_bytes, count_kept
+from master.chunks.servers import FREE_LEAST
 from master.history import trash_limits
 from tests.kubernetes.images import ROOT
 
@@ -62,6 +63,6 @@ def test_the_chunkservers_hold_what_the_page_says() -> None:
     limits, disk_bytes = ChunkserverLimits(), size_gib("chunkservers") * GIB
     assert size_gib("chunkservers") == stated(r"three chunkservers of (\d+) GiB")
     reserve_bytes = limits.reserve_bytes + limits.pack_reserve_bytes
-    usable_bytes = (1 - trash_limits.FREE_LEAST) * disk_bytes - reserve_bytes
+    usable_bytes = (1 - FREE_LEAST) * disk_bytes - reserve_bytes
     held_bytes = usable_bytes * VALUES["chunkservers"]["replicas"] / MasterLimits().chunk_replicas
     assert held_bytes // GIB == stated(r"hold (\d+) GiB of files and history")

@@ -31,10 +31,10 @@ from dfs.namespace import _reassigning
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.queries import find_inode
 from dfs.upgrade.levels import HIGHEST
-from master.check.findings import Found
 from master.check.state import check_state
 from master.clients import operations
 from master.leases.leases import HELD_UP_S
+from master.scanning.findings import Found
 from master.state import _temporary_quotas, quota_use, volumes
 from tests.support.scenarios import simulate
 from tests.support.short_waits import advance_wall_time

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs.messages._health import Evidence
-from master._health.conditions import Condition
+from master.chunks.conditions import Condition
 
 
 @pytest.mark.parametrize(

@@ -20,8 +20,8 @@ from dfs.namespace.records import Inode, key, new_inode
 from dfs.namespace.tables import INODES
 from dfs.rpc import Reply
 from dfs.upgrade.levels import OURS, Release
-from master.check.findings import Found, Kind
 from master.check.state import check_state
+from master.scanning.findings import Found, Kind
 from tests.mirror.rules.common import mirrored, refusal, with_rows
 from tests.mirror.sites import make_directory, play, write
 from tests.simulation.cluster import Knobs

@@ -24,7 +24,7 @@ from dfs.messages.trash import SetKeep
 from dfs.mirror import chunks, pulling
 from dfs.namespace import flags
 from dfs.namespace.queries import find_inode
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 from master.mirror import follower
 from master.state import queries, storage_classes, trash
 from master.state.mirror import records

@@ -23,7 +23,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, Unlink
 from dfs.namespace.records import Inode, encode_blob, key
 from master import tables as names
-from master.check.findings import Kind
+from master.scanning.findings import Kind
 from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC, Knobs, SimCluster

@@ -32,7 +32,7 @@ from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, Un
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.namespace.records import key
 from dfs.runtime import Env
-from master.check.findings import Kind
+from master.scanning.findings import Kind
 from master.state.commands import MendRecords, RecordChange
 from master.tables import CHUNKS
 from tests.client.scene import Scene, create, play

@@ -13,7 +13,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
 from dfs.messages.snapshots import Snapshot
-from master.check.findings import Kind
+from master.scanning.findings import Kind
 from master.state import snapshots
 from master.state.commands import TakeSnapshot
 from tests.client.scene import Scene, pattern, play

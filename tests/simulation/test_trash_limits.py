@@ -17,7 +17,8 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes, Unlink
 from dfs.messages.trash import Eviction
-from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
+from master.chunks.servers import FREE_LEAST
+from master.history.trash_limits import LOOK_S, SHORT_S
 from master.state import evictions, trash
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs

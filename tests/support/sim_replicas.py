@@ -9,7 +9,7 @@ from dfs.cli.operators.fsck_client import Checked, Checks
 from dfs.client import Client
 from dfs.messages.common import ROOT
 from master import tables as names
-from master.check.findings import Kind
+from master.scanning.findings import Kind
 from master.state.records import Chunk
 from tests.simulation.cluster import SimCluster
 

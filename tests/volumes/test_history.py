@@ -26,9 +26,9 @@ from master.access import history
 from master.check.trash import TrashRecords
 from master.history import trash_limits
 from master.history.restores import Restores
-from master.history.snapshots import view
 from master.state import restored_versions, restoring, trash, volume_borders
 from master.state.confinement import Confinement
+from master.state.snapshots import view
 from master.state.trash import losses, versions
 from master.tables import SETTINGS
 from tests.support.sim_snapshots import take

@@ -12,8 +12,8 @@ from dfs.namespace.records import identity_key
 from dfs.namespace.tables import SYMLINKS
 from dfs.upgrade.levels import EVERY_DAY, TENANTS
 from master import upgrade
-from master.access.removed_files import RemovedFiles
 from master.clients.reaper import Reaper
+from master.clients.removed_files import RemovedFiles
 from master.state import detached_files, trash
 from master.state.identities import records as identities
 from tests.volumes.rig import LARGE, Rig, case, discard, get, outcome, put

@@ -14,8 +14,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.usage import GetUsage, SpaceSample
 from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace.records import key
-from master.check.findings import Found
 from master.check.state import check_state
+from master.scanning.findings import Found
 from master.state import (
     audit,
     credentials,

@@ -353,7 +353,7 @@ class RowReader:
 
         may_last = any(
             snapshot_inodes.is_history(one.inode) for one in wanted
-        )  # `master.history.snapshots.scans`
+        )  # `master.state.snapshots.scans`
         try:
             rows = await self._leader.ask(
                 lambda: GetRows(leases.session.number, wanted),

@@ -37,7 +37,7 @@ from master.history._mass_changes.suspects import (
     inode_at,
 )
 from master.history._places import common_folder
-from master.history.snapshots.taking import commit
+from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.own_client import open_own_client
 from master.shared import Shared

@@ -51,8 +51,9 @@ from master.history.snapshots import _holdings, diff
 from master.history.snapshots._changes import needs_snapshot
 from master.history.snapshots.retention import OCCASIONS_NS, Retention
 from master.history.snapshots.scheduling import Timetable
-from master.history.snapshots.taking import Taking, accepted, busy, commit
+from master.history.snapshots.taking import Taking, busy
 from master.history.trash import Trash
+from master.leases.committing import accepted, commit
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import _alerts, _occasions, shards, snapshots

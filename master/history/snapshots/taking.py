@@ -33,20 +33,18 @@ import errno
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any
 
 import trio
 
 from dfs._parallel import for_each
 from dfs.errors import Code, Failure
-from dfs.messages.common import Refused
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
 from dfs.rpc import Connection
-from master.access.stalls import STALL_S
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
-from master.clients.sessions import LiveSessions
+from master.leases.committing import commit
 from master.leases.leases import Leases
+from master.leases.sessions import STALL_S, LiveSessions
 from master.leases.size_recovery import STUCK_S
 from master.shared import Shared
 from master.state import credentials, queries, snapshots
@@ -66,18 +64,6 @@ Servers = dict[int, LiveServer]
 def busy(why: str) -> Failure:
     """Return the error for a snapshot that cannot be taken now."""
     return Failure(Code.ERRNO, f"no snapshot was taken: {why}", errno=errno.EBUSY)
-
-
-async def commit(leases: Leases, command: object) -> Any:
-    """Return the answer to a command of the log. Raises its refusal."""
-    return accepted(await leases.propose(command))
-
-
-def accepted(answer: Any) -> Any:
-    """Return the answer to a command. Raises it if it is a refusal."""
-    if isinstance(answer, Refused):
-        raise Failure(Code(answer.code), answer.message, errno=answer.errno)
-    return answer
 
 
 class Taking:

@@ -11,8 +11,8 @@ from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.operations import MakeLink, MakeSymlink, SetXattr
 from dfs.namespace.records import Extent, Inode, key, key2
 from master import tables as names
-from master.check.findings import Discard, Found, ResyncChunk
 from master.check.state import check_state
+from master.scanning.findings import Discard, Found, ResyncChunk
 from master.state.commands import SetServer
 from master.state.records import Chunk, Counters
 from tests.master.state.machine_driver import Driver

@@ -12,10 +12,10 @@ from dfs.messages.operations import CommitWrite
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
-from master.check import findings
 from master.check.collector import FindingCollector
 from master.check.past import starting_with
 from master.check.snapshot_paths import SnapshotPaths, find_scope
+from master.scanning import findings
 from master.state import snapshots
 from master.state.commands import MendRecords
 from master.state.past import INDEX, PAST, Old

@@ -15,8 +15,8 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.checking import Severity
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
-from master.check.findings import Discard, Found, Kind, ResyncChunk, severity_of
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
+from master.scanning.findings import Discard, Found, Kind, ResyncChunk, severity_of
 from master.state.records import Chunk
 
 HANDLE = 7

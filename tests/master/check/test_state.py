@@ -22,7 +22,7 @@ from dfs.namespace.records import (
     key2,
 )
 from master import tables as names
-from master.check.findings import Kind, describe, severity_of
+from master.scanning.findings import Kind, describe, severity_of
 from master.state import records
 from master.state.records import Orphan, OrphanKind
 from tests.master.check.planting import Planted

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dfs.errors import Code, Failure
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 
 
 def test_a_session_expires_when_nothing_was_heard_for_its_time_to_live() -> None:

@@ -16,7 +16,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, Unlink
 from dfs.messages.snapshots import Schedule
 from master.access.space import FREE_FLOOR
-from master.history.trash_limits import FREE_LEAST, FREED_LEAST, LOOK_S, SHORT_S, TrashLimits
+from master.chunks.servers import FREE_LEAST
+from master.history.trash_limits import FREED_LEAST, LOOK_S, SHORT_S, TrashLimits
 from master.state import _occasions, evictions, snapshots, trash
 from master.state.commands import ProtectSnapshot, SetSchedule
 from tests.master.history.expiring import eventually, next_hour

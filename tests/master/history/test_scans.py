@@ -13,9 +13,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES, Tables
-from master.history.snapshots import scans
 from master.leases import leases, row_replies
 from master.state.past import AsOf, Pair
+from master.state.snapshots import scans
 from tests.client.scene import Scene, create, play
 from tests.master.state.history_model import Snapshotting
 from tests.simulation.taps import Taps

@@ -15,10 +15,10 @@ from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
 from dfs.namespace.records import encode_blob, key, key2
 from dfs.rpc.codec import encode
-from master.check.findings import Found
 from master.check.state import check_state
 from master.leases.dry_run import Scratch
 from master.packs.jobs import Jobs
+from master.scanning.findings import Found
 from master.state import packs, queries
 from master.state.commands import CommandBatch
 from master.state.machine import StateMachine

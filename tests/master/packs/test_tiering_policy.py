@@ -14,11 +14,11 @@ from dfs.messages.operations import SetClass
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key
 from dfs.upgrade.levels import TWO_WAY_TIERS
-from master.check.findings import Found
 from master.check.state import check_state
 from master.packs._tiering import learning, returning
 from master.packs._tiering.heat import after_use
 from master.packs._tiering.returning import Candidate, Round
+from master.scanning.findings import Found
 from master.state import _tiering_records as records
 from master.state._tiering_records import Demand, Heat, PutUses, ReturnFile
 from master.state.commands import RaiseLevel

@@ -19,8 +19,8 @@ from dfs.messages.operations import (
     TakeRoom,
 )
 from dfs.namespace.records import FIRST_COOKIE, key
-from master.check.findings import Found, Kind
 from master.check.state import check_state
+from master.scanning.findings import Found, Kind
 from master.state import quota_use
 from master.state.commands import ApplyOperations, EndSession, TakeNumbers
 from master.state.quota_use import Quota

@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from dfs.upgrade.levels import Release
-from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.leases.sessions import LiveSessions
 from master.state import credentials
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps

@@ -11,7 +11,7 @@ from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
 from dfs.errors import Code, Failure
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 

@@ -16,7 +16,7 @@ from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
 from dfs.runtime.current import current_env
 from master.chunks import deletions
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 from master.state import machine, references, replicas, sessions
 from master.state.transaction import Transaction
 from master.tables import CHUNKS

@@ -11,7 +11,7 @@ from dfs.messages.operations import RemoveDirectory
 from dfs.namespace.directories import enter, require_entry
 from dfs.namespace.rows import Rows
 from master.clients.reaper import Reaper
-from master.clients.sessions import LiveSessions
+from master.leases.sessions import LiveSessions
 from master.state import queries, records, sessions
 from master.state.transaction import Transaction
 from tests.simulation.mutants.kinds import mutant

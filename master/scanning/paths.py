@@ -14,8 +14,8 @@ from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.namespace.records import decode_entry, key_number, range_of
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.check.findings import RECORDS_PER_TICK, Found, Unreadable, decoded
-from master.check.table_reader import NUMBER_BYTES, find_inode, is_directory
+from master.scanning.findings import RECORDS_PER_TICK, Found, Unreadable, decoded
+from master.scanning.table_reader import NUMBER_BYTES, find_inode, is_directory
 
 DEPTH_MAX = PATH_MAX_BYTES // 2 + 1
 Name = tuple[int, bytes]  # parent, name

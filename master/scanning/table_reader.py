@@ -9,7 +9,7 @@ from functools import partial
 from dfs.namespace.records import Inode, key, key_number
 from dfs.namespace.tables import Readable, Tables
 from master import tables as names
-from master.check.findings import Unreadable, decoded
+from master.scanning.findings import Unreadable, decoded
 
 NUMBER_BYTES = 8
 END = 2**64

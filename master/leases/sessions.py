@@ -24,6 +24,8 @@ from dfs.errors import Code, Failure
 from dfs.rpc import Connection
 from dfs.upgrade.levels import FLOOR, OURS, Release
 
+STALL_S = 60.0  # a session with a credential may owe an answer for so long (`master.access.stalls`)
+
 
 @dataclass(slots=True)
 class LiveSession:

@@ -37,7 +37,7 @@ from master.state.past import AsOf, Pair, is_named
 from master.state.snapshots import Record
 
 if TYPE_CHECKING:
-    from master.history.snapshots.scans import Scans
+    from master.state.snapshots.scans import Scans
 
 CAPABILITY = b"security.capability"
 _OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
