@@ -17,7 +17,16 @@ from tests.house import FUNCTIONS, ROOT
 
 pytestmark = pytest.mark.xdist_group("interface")
 # What the release notes name as removed, with its upgrade step.
-REMOVED = {"dfs.client.snapshots:LOOKS", "dfs.client.snapshots:LOOK_S"}
+REMOVED = {
+    "dfs.client.snapshots:LOOKS",
+    "dfs.client.snapshots:LOOK_S",
+    "dfs.messages.erasure:LEVEL",
+    "dfs.messages.erasure:TOO_EARLY",
+    "dfs.messages.mirror:TOO_EARLY",
+    "dfs.messages.snapshots:LEVEL",
+    "dfs.messages.snapshots:TOO_EARLY",
+    "dfs.messages.trash:LEVEL",
+}
 
 
 def git(*arguments):

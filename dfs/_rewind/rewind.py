@@ -31,10 +31,9 @@ from dfs._rewind.summary import (
     summarize,
     text_of,
 )
-from dfs.client import Client, origin, snapshots
+from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.files.trees import Progress
-from dfs.messages._rewind import TOO_EARLY
 from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
 from dfs.messages.common import Credentials
 from dfs.messages.snapshots import BEFORE_REWIND, CreateSnapshot, Creating, Snapshot
@@ -42,7 +41,6 @@ from dfs.namespace._rewinding import can_list
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.paths import join
 from dfs.namespace.snapshot_inodes import is_history
-from dfs.upgrade.levels import REWIND
 
 NAMES_MAX = 500_000  # that differ; each takes about 2 KB of memory
 CLOCKS_DIFFER_NS = 60 * 10**9  # so much of the future still counts as now
@@ -272,8 +270,6 @@ async def must_be_possible(folder: Folder) -> None:
         raise RefusedError("invalid", errno.EROFS, text)
     if not can_list(found, folder.files.caller):
         raise os_failure(errno.EACCES, quoted(folder.path))
-    if not await snapshots.has_level(await folder.shard(), REWIND):
-        raise RefusedError("too_early", errno.EBUSY, TOO_EARLY)
 
 
 async def _take_snapshot(

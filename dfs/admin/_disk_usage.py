@@ -43,7 +43,7 @@ class Line(NamedTuple):
 async def fresh(client: Client, since_ns: int, on_progress: Callable[[int], None]) -> UsageProgress:
     """Wait a while for a count of the disks that has begun at that time or later.
 
-    `on_progress` gets the number of counted files. An older leader answers without `disks`.
+    `on_progress` gets the number of counted files.
     """
     clock = client.shared.env.clock
     until = clock.monotonic() + WAIT_S

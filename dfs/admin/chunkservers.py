@@ -2,7 +2,7 @@
 
 This module does no I/O. It joins the leader's view of the servers (`ServerStatus`: alive, space)
 with the operators' settings and their progress (`ServerRepair`: mode, remaining replicas, grace
-periods). An older leader does not send the latter; then all servers count as in service.
+periods). Without the latter all servers count as in service.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Chunkserver:
         """Return why one of its disks is avoided, or ""."""
         if disk.report is None or not disk.report.slow_sync_s:
             return ""
-        marked = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"  # as before 0.14.0
+        marked = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"
         return dict(self.status.suspect_disks).get(disk.path, marked)
 
     @property

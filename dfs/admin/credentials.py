@@ -125,9 +125,7 @@ async def listed(
 
 
 async def _of_shard(client: Client) -> CredentialList:
-    with ignoring(Code.BAD_MESSAGE):  # an older leader has none
-        return await client.cluster_call(ListCredentials(), CredentialList)
-    return CredentialList((), {})
+    return await client.cluster_call(ListCredentials(), CredentialList)
 
 
 async def holders(clients: Sequence[Client], name: str) -> dict[Client, CredentialRecord]:

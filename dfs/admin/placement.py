@@ -12,7 +12,6 @@ import stat
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs.admin import shards
 from dfs.admin.shard_health import NUMBERS_WARNED
 from dfs.client.tree import naming
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
@@ -92,11 +91,9 @@ def _must_stay(path: bytes, shard: int, asked: int | None) -> int:
 
 async def must_be_in(client: Client, region: str) -> None:
     """Raise Failure unless the client's shard is in that region. Any shard is in the region ""."""
-    if region:
-        await shards.must_have_level(client)
-        if (await _candidate(client)).region != region:
-            text = f"shard {client.shard} is not in the region {region!r}: see `dfs shard list`"
-            raise Failure(Code.CONFIG, text)
+    if region and (await _candidate(client)).region != region:
+        text = f"shard {client.shard} is not in the region {region!r}: see `dfs shard list`"
+        raise Failure(Code.CONFIG, text)
 
 
 async def _candidate(client: Client) -> Candidate:

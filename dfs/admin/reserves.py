@@ -56,7 +56,7 @@ class Space:
 
 
 def survival(status: ClusterStatus) -> Survival | None:
-    """Judge a leader's status. None if it is of an older release, or too new a leader to know."""
+    """Judge a leader's status. None if it is too new a leader to know."""
     if status.spare_machines is None or status.gathering:
         return None
     majority = len(status.masters) // 2 + 1

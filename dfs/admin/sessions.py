@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 from dfs.admin.operator import Operator
-from dfs.admin.overview import ask, change
+from dfs.admin.overview import change
 from dfs.client.paging import Pages
 from dfs.messages.sessions import DropSession, GetSessions, SessionStatus
 from dfs.messages.sessions import Sessions as Page
@@ -14,7 +13,7 @@ from dfs.messages.sessions import Sessions as Page
 
 async def sessions(session: Operator) -> list[SessionStatus]:
     """Return all sessions, by number."""
-    return await all_sessions(partial(ask, session))
+    return await all_sessions(session.client.cluster_call)
 
 
 async def all_sessions(call: Callable[[GetSessions], Awaitable[Page]]) -> list[SessionStatus]:

@@ -1,7 +1,6 @@
 """The findings about how the servers are set up: their keys, addresses and machines.
 
-Masters report their `Setup` themselves, and the leader reports those of the live chunkservers. A
-server before 0.4.0 has none, and is not judged.
+Masters report their `Setup` themselves, and the leader reports those of the live chunkservers.
 """
 
 from __future__ import annotations

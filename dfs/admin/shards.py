@@ -14,7 +14,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus, GetMasters, Masters
 from dfs.messages.shards import PutShard, Shard, Shards
 from dfs.runtime import Env
-from dfs.upgrade.levels import LEVELS, SHARDS
 
 
 def others_in(view: ClusterStatus | None) -> Shards:
@@ -53,10 +52,8 @@ async def add(
     `before_replacing` is called if a shard with another state has that number.
     """
     home = await client.client_in(0)
-    await must_have_level(home)
     settings = settings_of(home.shared.config, Shard(number, tuple(addresses), 0))
     async with open_client(home.shared.env, settings, home.shared.description) as new:
-        await must_have_level(new)
         status = await new.cluster_call(GetClusterStatus(), ClusterStatus)
         if status.cluster != settings.cluster:
             text = f"the masters at {addresses[0]} belong to the cluster {status.cluster!r}"
@@ -89,15 +86,3 @@ async def store_addresses(home: Client, other: Client) -> None:
 
 async def _masters_of(client: Client) -> tuple[str, ...]:
     return (await client.cluster_call(GetMasters(), Masters)).addresses
-
-
-async def must_have_level(client: Client) -> None:
-    """Raises Failure, which names the nodes that hold the level back."""
-    if client.shared.sessions.level >= SHARDS:
-        return
-    status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
-    if status.level < SHARDS:
-        awaited = status.level_awaits
-        text = f"shards and regions begin when all servers of shard {client.shard} run dfs"
-        remedy = f"it waits for {', '.join(awaited)}" if awaited else "see `dfs status`"
-        raise Failure(Code.CONFIG, f"{text} {LEVELS[SHARDS].release} or newer: {remedy}")

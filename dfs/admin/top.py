@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from dfs.admin.credentials import volume_paths
 from dfs.admin.operator import Operator
 from dfs.client import Client
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.load import ClientLoad, GetLoad
 
@@ -90,8 +90,7 @@ async def take_sample(client: Client) -> Sample:
             received = await shard.shared.pool.call(address, GetLoad(), timeout_s=ASK_S)
             sample.loads[server] = received.message.clients
         except Failure as failure:
-            is_old = failure.code is Code.BAD_MESSAGE
-            sample.problems[server] = "it is older than dfs 0.12.0" if is_old else failure.message
+            sample.problems[server] = failure.message
 
     async with trio.open_nursery() as nursery:
         for shard, status in statuses.items():

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import astuple, replace
 
 from dfs.admin.formatting import counted, human_bytes
-from dfs.admin.volumes import must_have_level
 from dfs.client.shards.places import Places
 from dfs.errors import quoted
 from dfs.messages.classes import UNLIMITED
@@ -42,7 +41,6 @@ class Forecast(NamedTuple):
 
 async def progress(client: Client, since_ns: int, *, with_disks: bool = False) -> UsageProgress:
     """Return the newest count. If it is older than that, the leader begins another."""
-    await must_have_level(client, "usage reports")
     request = GetUsage(since_ns, disks_since_ns=since_ns if with_disks else None)
     answer: UsageProgress = await client.cluster_call(request)
     return answer

@@ -15,14 +15,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs._depth_first import DepthFirst
-from dfs.admin import junctions, placement, quota_trees, shards
+from dfs.admin import junctions, placement, quota_trees
 from dfs.admin.formatting import counted
 from dfs.client.paging import entries_of
 from dfs.client.shards import moves
 from dfs.client.shards.clients import naming_shard
 from dfs.client.shards.moves import Stage
 from dfs.client.shards.places import in_all_shards, volume_roots
-from dfs.client.snapshots import has_level
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.messages.common import Attributes
@@ -31,7 +30,6 @@ from dfs.messages.shards import BindVolume
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus, VolumeStep
 from dfs.namespace.rights import check_volume_place
 from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import LEVELS, TENANTS
 
 if TYPE_CHECKING:
     from dfs.admin.operator import Operator
@@ -69,7 +67,6 @@ async def create(
 
     `region` binds it to one; "" ends that, and None leaves it as it is.
     """
-    await must_have_level(session.client, "volumes")
     _must_be_root(session)
     existing = await session.tree.find_or_none(path)
     if existing is None:
@@ -101,7 +98,6 @@ async def set_up(session: Operator, path: bytes, terms: Terms) -> int:
     await quota_trees.set_quota(session, path, terms.size, terms.files)
     inode = await prepare(session, path, retained=terms.retained, on_entry=terms.on_entry)
     if terms.region is not None:
-        await shards.must_have_level(session.client)
         await session.client.cluster_call(BindVolume(inode, terms.region))
     if terms.owner is not None:
         uid, gid = terms.owner
@@ -175,7 +171,6 @@ async def prepare(
 ) -> int:
     """Make a directory with a quota ready for credentials, unless it is. Returns its inode."""
     client = session.client
-    await must_have_level(client, "volumes")
     found = await session.tree.find(path)
     if found.quota != found.inode:
         raise Failure(Code.CONFIG, f"{quoted(path)} is no volume: run `dfs volume create` first")
@@ -194,7 +189,6 @@ async def remove(session: Operator, path: bytes) -> None:
 
     Behind a junction there can only be a volume. So such a one must be empty, and goes altogether.
     """
-    await must_have_level(session.client, "volumes")
     if base_name(path) not in (b"", b".", b".."):
         place = await session.tree.place(path)
         if root := await junctions.root_at(session, place):
@@ -237,8 +231,6 @@ async def listed(
     client: Client, on_failure: Callable[[Failure], None] | None = None
 ) -> list[VolumeStatus]:
     """Return all volumes, by path. `on_failure`: see `Client.clients`."""
-    if not await has_level(client, TENANTS):
-        return []
 
     def rows_of(page: Volumes) -> tuple[VolumeStatus, ...]:
         return page.volumes
@@ -249,12 +241,6 @@ async def listed(
 async def find(client: Client, inode: int) -> VolumeStatus | None:
     page: Volumes = await (await client.client_of(inode)).cluster_call(GetVolumes(inode - 1))
     return next((volume for volume in page.volumes if volume.inode == inode), None)
-
-
-async def must_have_level(client: Client, feature: str) -> None:
-    if not await has_level(client, TENANTS):
-        text = f"{feature} begin when all servers run dfs {LEVELS[TENANTS].release} or newer"
-        raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
 
 
 async def _make_directories(session: Operator, path: bytes, mode: int) -> None:

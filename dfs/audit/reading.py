@@ -19,8 +19,7 @@ from dfs.audit.paths import VolumePaths
 from dfs.audit.records import Record
 from dfs.client import Client
 from dfs.errors import Code, Failure, printable
-from dfs.messages.audit import TOO_EARLY, AuditStatus, GetAudit
-from dfs.upgrade.levels import OFFICE
+from dfs.messages.audit import AuditStatus, GetAudit
 
 FOLLOW_S, MOVE_S = 0.5, 30.0
 NEWEST_MAX = 50_000
@@ -64,8 +63,6 @@ class Question:
 async def status_of(
     client: Client, after: int | None = None, *, moves: bool = False
 ) -> AuditStatus:
-    if client.shared.sessions.level < OFFICE:
-        raise Failure(Code.CONFIG, TOO_EARLY)
     return await client.cluster_call(GetAudit(after, moves), AuditStatus)
 
 

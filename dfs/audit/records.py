@@ -34,7 +34,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     as_uid: int | None = None
     link: str = ""
     shard: int = 0
-    device: str = ""  # the name of a token or sync client; from level 15 on, like the next one
+    device: str = ""  # the name of a token or sync client
     is_rewind: bool = False  # a step of `dfs rewind`; before 0.20.0 only with `--by`
 
     @property

@@ -13,7 +13,7 @@ FILES_END = PIECE  # the handles of files' chunks are lower
 # The generation of replicas that were made from a recipe. They have all blocks of their chunk, even
 # if an old dump calls it an overlay.
 UNPACKED_GENERATION = 1 << 62
-# The same, if the recipe lacked the chunk's erased end, which an old dump may need. From level 10.
+# The same, if the recipe lacked the chunk's erased end, which an old dump may need.
 CUT_GENERATION = UNPACKED_GENERATION + 1
 
 _BITS = 15  # number of a handle's bits within a page of `HandleSet`

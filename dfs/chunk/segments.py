@@ -5,8 +5,8 @@ fingerprint is its SHA-256. A chunk's smallest fingerprints, shortened, are its 
 share many segments share some of those, too.
 
 An item begins with its kind, in one byte. Kind 0 is followed by the raw data, and kind 1 by a zstd
-frame. From level 14 on, a segment has one or more frames, so that a small read needs only one.
-That is kind 2, big-endian:
+frame. A segment has one or more frames, so that a small read needs only one. That is kind 2,
+big-endian:
 
     1   kind (2)
     1   number of frames

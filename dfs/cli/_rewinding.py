@@ -210,7 +210,6 @@ def _preview(summary: Summary, options: Options, most: int = sys.maxsize) -> lis
 
 
 def _warnings(summary: Summary) -> list[str]:
-    """An older gateway has none."""
     found = summary.get("warnings", ())
     about = ((f"{one['path']}: " * (one["path"] != "."), one["text"]) for one in found)
     return [printable(f"Warning: {path}{_times.localized(text)}") for path, text in about]

@@ -29,7 +29,6 @@ from dfs.client.disk_cache import _health, writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
 from dfs.client.disk_cache.updater import Updater
-from dfs.client.snapshots import has_level
 from dfs.client.tree import naming, require
 from dfs.errors import Code, Failure, first_failure
 from dfs.library.location import default_config
@@ -37,7 +36,6 @@ from dfs.library.trees import Visited
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import LEVELS, SPEED
 
 LOCK_AGAIN_S = 0.01
 READ_BYTES = 1 << 20
@@ -178,9 +176,6 @@ class _Warming:
 
     async def run(self, starts: list[bytes]) -> None:
         """Raises Failure if the cache cannot take the files."""
-        if not await has_level(self._session.client, SPEED):
-            text = f"nothing is cached until all servers run dfs {LEVELS[SPEED].release} or newer"
-            raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
         for updater in self._updaters():
             updater.warming_since_ms = self._session.env.clock.wall_ns() // 10**6
         self._updater.start()

@@ -9,24 +9,20 @@ import errno
 
 from dfs.client import Client
 from dfs.client.snapshot_names import name_of
-from dfs.client.snapshots import has_level
 from dfs.client.tree import Tree
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages._alerts import Alert, Alerts, DismissAlert, ListAlerts
 from dfs.messages.common import ROOT
-from dfs.upgrade.levels import REWIND
 
 
 async def open_alerts(shard: Client) -> tuple[Alert, ...]:
     """Return the open alerts of a shard, the oldest first."""
-    if not await has_level(shard, REWIND):
-        return ()
     return (await shard.cluster_call(ListAlerts(), Alerts)).alerts
 
 
 def folders_of(alert: Alert) -> tuple[int, ...]:
-    """An older leader names only the folder above all files."""
+    """An alert that was stored without `folders` names only the folder above all files."""
     return alert.folders or (alert.folder,)
 
 

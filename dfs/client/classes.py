@@ -19,8 +19,6 @@ from dfs.client import snapshots
 from dfs.client.client import Client
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.classes import (
-    RETURNS_TOO_EARLY,
-    TOO_EARLY,
     ApplyClasses,
     ClassDefined,
     Classes,
@@ -39,7 +37,7 @@ from dfs.namespace import queries
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, takes_back, when_restored
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import AT_REST, ENCRYPTED_REPLICAS, TWO_WAY_TIERS
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail
@@ -54,16 +52,9 @@ async def listed(client: Client, *, counts: bool = False) -> Classes:
     return found
 
 
-async def available(client: Client, *, counts: bool = False) -> Classes:
-    """Like `listed`, but raises Failure EBUSY in a cluster that has no classes yet."""
-    if not await snapshots.has_level(client, AT_REST):
-        raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
-    return await listed(client, counts=counts)
-
-
 async def names(client: Client) -> dict[int, str]:
-    """Return the names of the classes by number; none in a cluster that has no classes yet."""
-    found = (await listed(client)).classes if await snapshots.has_level(client, AT_REST) else ()
+    """Return the names of the classes by number."""
+    found = (await listed(client)).classes
     return {one.number: one.name for one in found}
 
 
@@ -147,8 +138,8 @@ async def number_of(client: Client, name: str) -> int:
 
 
 async def summed(client: Client) -> Classes:
-    """Like `available` with counts. What all shards hold is added up by the classes' names."""
-    first, *others = [await available(one, counts=True) for one in await client.clients()]
+    """Like `listed` with counts. What all shards hold is added up by the classes' names."""
+    first, *others = [await listed(one, counts=True) for one in await client.clients()]
     uses = {one.name.lower(): use for one, use in zip(first.classes, first.uses, strict=True)}
     for known in others:
         for one, use in zip(known.classes, known.uses, strict=True):
@@ -163,8 +154,6 @@ async def summed(client: Client) -> Classes:
 async def define(
     client: Client, one: StorageClass, caller: Credentials, *, creates: bool, force: bool = False
 ) -> ClassDefined:
-    if one.returns is not None and not await snapshots.has_level(client, TWO_WAY_TIERS):
-        raise Failure(Code.ERRNO, RETURNS_TOO_EARLY, errno=errno.EBUSY)  # or they would be ignored
     request = DefineClass(one, creates, caller, force, knows_returns=True)
     defined: ClassDefined = await _call(client, request)
     return defined
@@ -255,8 +244,6 @@ async def apply(
         return ApplyClasses(some, inodes is None, below)
 
     await _repeat(client, request, note)
-    if not firsts:  # the leader is of an older release
-        return Unapplied()
     if firsts[0].count:
         await _repeat(client, request, note)
     return firsts[-1].unapplied or Unapplied()

@@ -64,7 +64,6 @@ from dfs.namespace import queries, read_only, snapshot_inodes
 from dfs.namespace.quotas import OTHER_QUOTA
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
-from dfs.upgrade.levels import IDENTITY, SPEED
 
 log = logging.getLogger(__name__)
 
@@ -283,8 +282,7 @@ class Client(Files):
             return self._shown(cached)
         if self.shared.kernel_caches and (inode := self.known_name(parent, name)):
             await self.shared.rows.own_if_expected(inode)
-        location = self.shared.sessions.level >= SPEED
-        return self._shown(await self.shared.rows.look_up(parent, name, location=location))
+        return self._shown(await self.shared.rows.look_up(parent, name))
 
     async def attributes(self, inode: int) -> Attributes:
         """The inode's attributes, with this client's unflushed size and times. ENOENT."""
@@ -473,7 +471,7 @@ class Client(Files):
 
     async def expect_copy_move(self, rename: Rename) -> None:
         """Tell the masters that copying and removing will take the place of this rename."""
-        if self.shared.sessions.level < IDENTITY or self.rights is not None:
+        if self.rights is not None:
             return
         uid = rename.caller.uid if rename.caller.actor is None else rename.caller.actor
         with ignoring(Code.ERRNO):

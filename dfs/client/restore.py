@@ -23,7 +23,6 @@ from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, first_failure, os_failure, quoted
 from dfs.messages.common import Credentials
 from dfs.messages.trash import (
-    LEVEL,
     Missing,
     NameHint,
     Phase,
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 AT_ONCE = 8  # steps
-TOO_EARLY = "this needs dfs 0.4.0 on all masters and chunkservers; see `dfs status`"
 
 
 @dataclass(slots=True)
@@ -104,21 +102,18 @@ class Restore:
             text = f"{quoted(path)} has left the trash early, for lack of space"
             raise Failure(Code.ERRNO, text, errno=errno.ENOENT)
         place = place or await self.place_for(chosen)
-        is_stepwise = self._has_level()
         back = await self._can.bring_back(
-            chosen, place, replaces=not chosen.lost.name, only_top=is_stepwise
+            chosen, place, replaces=not chosen.lost.name, only_top=True
         )
         self.report.names += back.names
-        if back.failed:  # before the level the leader does not say which ones
+        if back.failed:
             self.report.missing[join(place.path, b"")] = Missing(b"", Why.REFUSED, errno.EIO)
-        if is_stepwise and stat.S_ISDIR(chosen.lost.mode):
+        if stat.S_ISDIR(chosen.lost.mode):
             await self._goes_on(place)
         return self.report
 
     async def since(self, path: bytes, since_ns: int, *, removed_only: bool = False) -> Report:
         """Undo what was lost at and below a path from that time on. Raises Failure."""
-        if not self._has_level():
-            raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
         self._since_ns, self._removed_only = max(1, since_ns), removed_only
         if not base_name(path):
             await self._run(path, RestoreStep(self._client.root_inode))
@@ -149,16 +144,11 @@ class Restore:
                 report.missing.pop(path, None)
                 report.passed.discard(path)
 
-    def _has_level(self) -> bool:
-        return self._client.shared.sessions.level >= LEVEL
-
     async def place_for(self, found: LostPath) -> Place:
         """Return the place of a lost name. Missing directories above it come back first, empty."""
         for above in found.above:
             place = await self._can.place_of(above.path)
             if place is not None and await self._can.at(place) is None:
-                if not self._has_level():  # they would come back with all that they had
-                    break
                 self.report.names += (await self._can.bring_back(above, only_top=True)).names
         place = await self._can.place_of(found.path)
         if place is None:
@@ -167,8 +157,6 @@ class Restore:
 
     async def _goes_on(self, place: Place) -> bool:
         """Bring back what a restored directory lacks. Returns whether there is one at the place."""
-        if not self._has_level():
-            return False
         above = place.path.rstrip(b"/").rpartition(b"/")[0]
         first = RestoreStep(place.parent, only=place.name, phase=Phase.ENTRIES)
         following = await self._take(above, first)

@@ -13,7 +13,6 @@ import errno
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -22,8 +21,6 @@ from dfs.client.shards.clients import naming_shard, with_each
 from dfs.errors import Code, Failure, quoted
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.snapshots import (
-    LEVEL,
-    TOO_EARLY,
     CreateSnapshot,
     Creating,
     ListSnapshots,
@@ -35,8 +32,6 @@ from dfs.messages.snapshots import (
     Snapshots,
 )
 from dfs.namespace.shared_settings import name_at, schedule_terms
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import LEVELS, REWIND
 
 
 async def create(
@@ -79,7 +74,7 @@ async def _unused_name(first: Client, others: Sequence[Client]) -> bytes:
 async def _create(client: Client, name: bytes, on_step: Callable[[str], None]) -> Creating:
     token, step = 1 + (int.from_bytes(client.shared.env.random.token(8)) >> 2), ""
     while True:
-        answer: Creating = await _change(client, CreateSnapshot(token, name))
+        answer: Creating = await client.cluster_call(CreateSnapshot(token, name))
         if answer.snapshot is not None:
             return answer
         if answer.step != step:
@@ -88,8 +83,6 @@ async def _create(client: Client, name: bytes, on_step: Callable[[str], None]) -
 
 async def listed(client: Client) -> Snapshots:
     """Return all snapshots, the newest first, with the schedules."""
-    if not await has_level(client, LEVEL):
-        return Snapshots((), True, (), False, 0)
     found = await client.cluster_call(ListSnapshots(), Snapshots)
     while not found.ends:
         more = await client.cluster_call(ListSnapshots(found.snapshots[-1].number), Snapshots)
@@ -125,19 +118,19 @@ async def remove(client: Client, snapshot: Snapshot) -> None:
     first, *others = await client.clients()
     for shard in others:
         await _remove_named(shard, snapshot.name)
-    await _change(first, RemoveSnapshot(snapshot.number))
+    await first.cluster_call(RemoveSnapshot(snapshot.number))
 
 
 async def _remove_named(client: Client, name: bytes) -> None:
     for one in (await listed(client)).snapshots:
         if one.name == name:
-            await _change(client, RemoveSnapshot(one.number))
+            await client.cluster_call(RemoveSnapshot(one.number))
 
 
 async def schedule(client: Client, every_s: int, keep: int, *, if_changed: bool = False) -> None:
     """Add or change the schedule with that interval. `keep` 0 ends it."""
     first, *others = await client.clients()
-    await _change(first, SetSchedule(Schedule(every_s, keep, if_changed=if_changed)))
+    await first.cluster_call(SetSchedule(Schedule(every_s, keep, if_changed=if_changed)))
     for shard in others:
         await copy_settings(first, shard)
 
@@ -145,7 +138,7 @@ async def schedule(client: Client, every_s: int, keep: int, *, if_changed: bool 
 async def set_access(client: Client, *, root_only: bool) -> None:
     """Say whether only root gets into snapshots."""
     for shard in await client.clients():
-        await _change(shard, SetAccess(root_only))
+        await shard.cluster_call(SetAccess(root_only))
 
 
 async def copy_settings(source: Client, target: Client) -> None:
@@ -154,26 +147,16 @@ async def copy_settings(source: Client, target: Client) -> None:
     intervals = [one.every_s for one in wanted.schedules]
     for one in own.schedules:
         if one.every_s not in intervals:
-            await _change(target, SetSchedule(Schedule(one.every_s, 0)))
+            await target.cluster_call(SetSchedule(Schedule(one.every_s, 0)))
     for one in wanted.schedules:
         if schedule_terms(one) not in map(schedule_terms, own.schedules):
-            await _change(target, SetSchedule(one))
+            await target.cluster_call(SetSchedule(one))
     if wanted.root_only != own.root_only:
-        await _change(target, SetAccess(wanted.root_only))
-
-
-async def _change(client: Client, message: Message) -> Any:
-    if not await has_level(client, LEVEL):
-        raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
-    is_new = isinstance(message, SetSchedule) and message.schedule.if_changed
-    if is_new and not await has_level(client, REWIND):  # an older leader would ignore the field
-        text = f"a schedule with --if-changed needs dfs {LEVELS[REWIND].release} on all servers"
-        raise Failure(Code.ERRNO, f"{text}; see `dfs status`", errno=errno.EBUSY)
-    return await client.cluster_call(message)
+        await target.cluster_call(SetAccess(wanted.root_only))
 
 
 async def has_level(client: Client, level: int) -> bool:
-    """Whether the cluster has that level. Older masters do not know its messages."""
+    """Whether the cluster has that level. The leader is asked, since heartbeats may be behind."""
     if client.shared.sessions.level >= level:
         return True
     status = await client.cluster_call(GetClusterStatus(), ClusterStatus)

@@ -24,7 +24,6 @@ from dfs.errors import Failure, ignoring, os_failure, quoted
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import (
-    LEVEL,
     BringBack,
     BroughtBack,
     EmptyTrash,
@@ -115,11 +114,8 @@ class TrashCan:
                 yield LostPath(join(at, lost.name), directory, lost)
                 if recursive and stat.S_ISDIR(lost.mode):
                     pending.append((join(at, lost.name), lost.inode))
-            if self._client.shared.sessions.level >= LEVEL:
-                async for lost in self._listed(
-                    ListEmptied(directory, self._caller), at, must=False
-                ):
-                    yield LostPath(join(at, lost.name), lost.file, replace(lost, name=b""))
+            async for lost in self._listed(ListEmptied(directory, self._caller), at, must=False):
+                yield LostPath(join(at, lost.name), lost.file, replace(lost, name=b""))
             if recursive:
                 pending += [found async for found in self._directories(directory, at)]
 

@@ -112,7 +112,7 @@ class Api:
         return isinstance(self._transport, StreamingTransport)
 
     async def watch(self, cursor: str) -> AsyncGenerator[messages.Waited]:
-        """Yield at least one answer. Raises ERRNO if the gateway is too old, or the top is gone."""
+        """Yield at least one answer. Raises ERRNO if the top is gone."""
         assert isinstance(self._transport, StreamingTransport)
         body, has_answered = msgspec.msgpack.encode(messages.Wait(self.top, cursor)), False
         async with aclosing(self._transport.lines("/sync/watch", body)) as lines:
@@ -130,7 +130,7 @@ class Api:
         return _counted(found, 1, len(folders))
 
     async def earlier_ids(self, files: list[tuple[int, bytes]]) -> list[list[int]]:
-        with ignoring(Code.ERRNO):  # an older gateway, or one that cannot tell
+        with ignoring(Code.ERRNO):  # the gateway cannot tell
             found = await self._call(
                 "versions", messages.GetVersions(self.top, files), list[list[int]]
             )
@@ -138,37 +138,33 @@ class Api:
         return [[] for _ in files]
 
     async def pin(self, files: list[messages.File]) -> list[int]:
-        with ignoring(Code.ERRNO):  # an older gateway
-            found = await self._call("pin", messages.Pin(self.top, files), list[int])
-            return _counted(found, len(files), len(files))
-        return [0] * len(files)
+        found = await self._call("pin", messages.Pin(self.top, files), list[int])
+        return _counted(found, len(files), len(files))
 
     async def open(self, file: messages.File, *, for_others: bool) -> None:
-        with ignoring(Code.ERRNO):  # an older gateway, or a refusal: it stays private
+        with ignoring(Code.ERRNO):  # a refusal: it stays private
             await self._call("open", messages.Open(self.top, file, for_others), type(None))
 
     async def holders(self, identities: list[int]) -> list[messages.Entry | None]:
-        with ignoring(Code.ERRNO):  # an older gateway
-            asked = messages.GetHolders(self.top, identities)
-            found = await self._call("holders", asked, list[messages.Entry | None])
-            return _counted(found, len(identities), len(identities))
-        return [None] * len(identities)
+        asked = messages.GetHolders(self.top, identities)
+        found = await self._call("holders", asked, list[messages.Entry | None])
+        return _counted(found, len(identities), len(identities))
 
     async def confirm(self, ids: list[int]) -> None:
-        with ignoring(Code.ERRNO):  # an older gateway, or a refusal: other devices ask their user
+        with ignoring(Code.ERRNO):  # a refusal: other devices ask their user
             for some in _in_requests(ids):
                 await self._call("confirm", some, type(None))
 
     async def confirmed(self, ids: list[int]) -> list[int]:
         found = list[int]()
-        with ignoring(Code.ERRNO):  # an older gateway
+        with ignoring(Code.ERRNO):  # refused to a token for one folder, or for reading
             for some in _in_requests(ids):
                 found += await self._call("confirmed", some, list[int])
         return found
 
     async def erased(self, ids: list[int]) -> messages.Erased | None:
         """Returns None if the gateway cannot tell."""
-        with ignoring(Code.ERRNO):  # an older gateway
+        with ignoring(Code.ERRNO):  # a gateway of 0.20.0 lacks this call
             requests = _in_requests(ids) or [messages.Removals([])]
             answers = [await self._call("erased", some, messages.Erased) for some in requests]
             return messages.Erased([id for one in answers for id in one.ids], answers[0].mark)

@@ -31,7 +31,7 @@ class CopyMoves:
         self._state = state
         self._api = api
         self._choices = choices
-        self._refused: set[int] = set()  # ids that an older cluster could not pin
+        self._refused: set[int] = set()  # ids that the gateway could not pin
         self._sums: dict[tuple[int, int], bytes] = {}  # of possible copies, by their versions
 
     async def pin(self) -> None:

@@ -4,7 +4,7 @@
 uploads it before. What is private for any other reason is never opened (D11).
 
 The table `private_here` has inode and birth time of each. Older databases get it when they are
-opened, and older clients ignore it.
+opened.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Asks the gateway for the answers that say whether the cluster's folder has changed.
 
-One `watch` request brings many answers, so it costs the gateway less than a `wait` for each. But an
-older gateway lacks it, and a proxy may hold its lines back. So after a `watch` has failed, `wait`
-is used for a while, which doubles with each failure in a row. A change arrives at once either way.
+One `watch` request brings many answers, so it costs the gateway less than a `wait` for each. But a
+proxy may hold its lines back. So after a `watch` has failed, `wait` is used for a while, which
+doubles with each failure in a row. A change arrives at once either way.
 """
 
 from __future__ import annotations

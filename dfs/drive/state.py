@@ -68,7 +68,7 @@ PRAGMA user_version = {VERSION};
 COMMIT;
 """
 # The permissions of local files and folders that are no longer synced, in case they come back.
-# Older databases get the table when they are opened, and older clients ignore it.
+# Older databases get the table when they are opened.
 DEPARTED = "CREATE TABLE IF NOT EXISTS departed (inode, birth, mode, gid, UNIQUE (inode, birth))"
 DEPARTED_MAX = 100_000
 MADE = "made"  # a setting: the ids of the folders that unanswered batches have made

@@ -31,7 +31,6 @@ from dfs.messages.operations import Create
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
-from dfs.upgrade.levels import IDENTITY
 
 LATELY_NS = 300 * 10**9
 LATELY_AT_MIRROR_NS = 86_400 * 10**9  # it may be far behind
@@ -147,7 +146,7 @@ class Version:
             await (self._clone_at_mirror(span) if self._is_at_mirror() else self._freeze(span))
 
     def _is_at_mirror(self) -> bool:
-        return self._sessions.serves_until_ns > 0 and self._sessions.level >= IDENTITY
+        return self._sessions.serves_until_ns > 0
 
     async def _clone_at_mirror(self, span: Span) -> None:
         client, original = await self._files.client.client_of(self.file.inode), self.file

@@ -1,7 +1,5 @@
 """The identities of files, as gateways and commands use them (`dfs.messages.identities`).
 
-Below level 9 no file has one, and every answer is 0 or an empty `FileIdentity`.
-
 The leader knows only what is committed. Reading an inode or a directory makes a mount that owns it
 commit first, so callers pass inodes that they have just looked up.
 """
@@ -28,7 +26,6 @@ from dfs.messages.identities import (
 )
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import IDENTITY
 
 CACHED_MAX = 20_000
 ATTEMPTS = 5  # while a file is saved again and again
@@ -42,14 +39,8 @@ class IdentityFinder:
         # Each is valid while its leased row is.
         self._holders: LruCache[int, Attributes] = LruCache(most_entries=CACHED_MAX)
 
-    @property
-    def is_available(self) -> bool:
-        return self._client.shared.sessions.level >= IDENTITY
-
     async def assign(self, inode: int, directory: int) -> int:
         """Return a file's identity. It gets one if it has none. Raises ENOENT."""
-        if not self.is_available:
-            return 0
         found = await self.held_by(inode)
         if not found.number:
             found = await self._client.cluster_call(AssignIdentity(inode, directory))
@@ -57,8 +48,6 @@ class IdentityFinder:
 
     async def of_versions(self, inodes: Sequence[int]) -> Sequence[FileIdentity]:
         """Return the files of which these inodes are present or earlier versions."""
-        if not self.is_available:
-            return [FileIdentity()] * len(inodes)
         found: list[FileIdentity] = []
         for _, neighbours in groupby(inodes, shard_of):
             asked = GetIdentities(tuple(neighbours))

@@ -82,7 +82,7 @@ async def remove(root: Files, directory: int, name: bytes) -> None:
     if not stat.S_ISDIR(found.mode):
         await root.unlink(directory, name)
         return
-    with suppress(Failure):  # a cluster of an older release has no trash
+    with suppress(Failure):  # at worst the trash keeps temporary files
         await root.client.cluster_call(SetKeep(found.inode, 0, ROOT))
     await root.empty(found.inode)
     await root.remove_directory(directory, name)

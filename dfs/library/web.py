@@ -142,14 +142,6 @@ class WebBackend:
 
     async def mkdir_without(self, path: bytes, closed_bits: int) -> None:
         await self._posix("POST", "mkdir", _named(path), private=PRIVACY[closed_bits])
-        await self.must_lack(path, closed_bits)
-
-    async def must_lack(self, path: bytes, closed_bits: int) -> None:
-        """Take back what an older gateway has just created with these permissions."""
-        if closed_bits and (made := await self.stat(path)).mode & closed_bits:
-            await self._posix("POST", "rmdir" if made.is_directory else "unlink", path)
-            text = f"{quoted(path)} is private, and this gateway cannot keep it so: upgrade it"
-            raise Failure(Code.ERRNO, text, errno=errno.EOPNOTSUPP)
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         if source.endswith(b"/") or target.endswith(b"/"):
@@ -159,15 +151,9 @@ class WebBackend:
 
     async def move_by_copy(self, source: bytes, target: bytes, *, replace: bool) -> None:
         on_conflict = "replace" if replace else "fail"
-        try:
-            await self._posix(
-                "POST", "rename", source, to=_normal(target), on_conflict=on_conflict, by="copy"
-            )
-        except Failure as failure:
-            if failure.errno != errno.EXDEV:
-                raise
-            await self.copy(source, target)  # gateways before 0.10.0 ignore `by`
-            await self.remove(source, Strict(), recursive=True, missing_ok=False)
+        await self._posix(
+            "POST", "rename", source, to=_normal(target), on_conflict=on_conflict, by="copy"
+        )
 
     async def remove(self, path: bytes, tally: Tally, *, recursive: bool, missing_ok: bool) -> None:
         found = await find_or_none(self, _named(path))
@@ -260,13 +246,7 @@ class WebBackend:
             "cursor": cursor,
         }
         given = {name: value for name, value in parameters.items() if value is not None}
-        try:
-            page = await self.rest.call("GET", "/posix/find", given, about=quoted(path))
-        except Failure as failure:
-            if failure.detail != "not_found" or await find_or_none(self, path) is None:
-                raise
-            text = f"{self.rest.url} has no exact search: upgrade it to release 0.19.0 or newer"
-            raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP) from None
+        page = await self.rest.call("GET", "/posix/find", given, about=quoted(path))
         paths = map(unquote_to_bytes, page["paths"])
         entries = [
             Entry(os.fsdecode(base_name(at)), os.fsdecode(at), _stat_of(entry))

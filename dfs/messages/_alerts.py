@@ -1,4 +1,4 @@
-"""Alerts about mass changes. Wire ids 1780 to 1789. Known from level 15 on.
+"""Alerts about mass changes. Wire ids 1780 to 1789.
 
 `master.history._mass_changes` raises them, and `master.state._alerts` has their records.
 """
@@ -30,7 +30,6 @@ class Alert(Message, tag=1780):
     # These two are stored empty, and filled in for clients if they are known.
     protected_name: bytes = b""
     path: bytes = b""  # only in the status of shard 0, and only for the cluster key
-    # From level 19 on:
     folders: tuple[int, ...] = ()  # a few directories that together have the files
     owners: tuple[int, ...] = ()  # uids, of the first files
     # These are never stored.

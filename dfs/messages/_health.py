@@ -1,7 +1,7 @@
 """Evidence about disks and links, and the leader's verdicts. Wire ids 1600 to 1619.
 
-A chunkserver appends its `Evidence` to each heartbeat, where older leaders skip it. Only a server
-that has sent any gets the other messages. Nothing here is stored.
+A chunkserver appends its `Evidence` to each heartbeat. Only a server that has sent any gets the
+other messages. Nothing here is stored.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What masters measure of each other. Wire ids 1620 to 1639, from level 13 on."""
+"""What masters measure of each other. Wire ids 1620 to 1639."""
 
 from __future__ import annotations
 

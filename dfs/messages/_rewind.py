@@ -1,4 +1,4 @@
-"""What a rewind asks of the leader, from level 15 on. Wire ids 1760 to 1779.
+"""What a rewind asks of the leader. Wire ids 1760 to 1779.
 
 None of these changes anything, and none is stored. Snapshots are named by their numbers, and 0 is
 the present. `docs/internals/rewind.md` has the rules.
@@ -13,7 +13,6 @@ from msgspec import field
 from dfs.messages.common import Attributes, Credentials
 from dfs.rpc.codec import Message
 
-TOO_EARLY = "rewinding needs dfs 0.19.0 on all masters and chunkservers; see `dfs status`"
 FILES_MAX = 256  # in one request
 
 
@@ -24,7 +23,6 @@ class ListDifferences(Message, tag=1760):
     directories. `holder` and `after` are from the page before.
 
     With `files`, the only page has the present names of these inodes instead, changed or not.
-    An older leader ignores that field.
     """
 
     top: int
@@ -50,7 +48,7 @@ class Difference(Message, tag=1761):
     name: bytes
     change: Change
     time_ns: int
-    inode: int = 0  # that the name has, or had; an older leader leaves it out
+    inode: int = 0  # that the name has, or had
 
 
 class Differences(Message, tag=1762):
@@ -111,7 +109,7 @@ class Comparison(Message, tag=1767):
     `has_identity`: the old one had these. `lacks_identity`: they now lead to no file.
 
     The lists of extended attributes have those that only root can set. The description is
-    what S3 keeps of an object's headers, metadata and tags. An older leader compares neither.
+    what S3 keeps of an object's headers, metadata and tags.
     """
 
     same_contents: bool = False
@@ -147,7 +145,7 @@ class FindWriters(Message, tag=1770):
     """Which of these files are open for writing? Answers `Writers`.
 
     The leader passes it on to the clients that may have them open. `with_readers` also asks for
-    those that are open for reading; an older process ignores that.
+    those that are open for reading.
     """
 
     inodes: tuple[int, ...]

@@ -1,4 +1,4 @@
-"""The audit trail, from level 8 on. Wire ids 670 to 679. `master.state.audit` has its queue."""
+"""The audit trail. Wire ids 670 to 679. `master.state.audit` has its queue."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dfs.rpc.codec import Message
 TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"
 NOBODY = -1  # as a uid: somebody who is not logged in
 LINK_MARK = " link "  # in an address, before the id of the public link that a visitor has used
-# From level 15 on, in this order: a rewind's own change, and before the name of a synced device.
+# In this order: a rewind's own change, and before the name of a synced device.
 _REWIND_MARK, _DEVICE_MARK = " rewind", " device "
 EVENTS_MAX = 1000  # in one request
 QUEUE_MAX = 1_000_000  # records that wait in the masters' state

@@ -1,4 +1,4 @@
-"""Reads of several chunks in one request, from level 10 on. Wire ids 1140 to 1143.
+"""Reads of several chunks in one request. Wire ids 1140 to 1143.
 
 This is also how packed data travels compressed. A request names chunks, never a range of a pack,
 and an answer has only segments of these chunks.

@@ -42,13 +42,13 @@ class WriteChunk(Message, tag=110):
     `sync` the answer comes only once the data is durable on every server (fsync in the same round
     trip). `session` is the client's session, and 0 between chunkservers.
 
-    From level 2 on (`dfs.upgrade.levels`): with a `note` other than 0, `end_bytes` says where the
-    file ends in this chunk. `dfs.client.file.deferred_size` explains this. From level 6 on, a
-    client may send such a message to each replica, without a chain (`dfs.client.chunks.fan_out`).
+    With a `note` other than 0, `end_bytes` says where the file ends in this chunk.
+    `dfs.client.file.deferred_size` explains this. A client may send such a message to each replica,
+    without a chain (`dfs.client.chunks.fan_out`).
 
     With `runs` the payload has several parts of the chunk: `runs` are the offset and the length of
     each in turn, rising and apart from each other. `offset` is that of the first one, and
-    `checksums` are those of all, one run after the other. Also from level 2 on.
+    `checksums` are those of all, one run after the other.
     """
 
     handle: int
@@ -112,7 +112,7 @@ class GetDataMap(Message, tag=131):
 class DataMap(Message, tag=132):
     """The blocks with data, as a bitmap like those of `ReplicaTable`.
 
-    From level 14 on it also has the replica's length, and whether a sync would have nothing to do.
+    It also has the replica's length, and whether a sync would have nothing to do.
     """
 
     blocks: bytes
@@ -183,7 +183,7 @@ class InspectReplica(Message, tag=115):
     """Answers ReplicaInfo of this server's replica, or NO_REPLICA. TIMEOUT if its disk hangs."""
 
     handle: int
-    is_probe: bool = False  # only check that its disk does not hang; Done from release 0.14.0 on
+    is_probe: bool = False  # only check that its disk does not hang; answers Done
 
 
 class ReplicaInfo(Message, tag=116):
@@ -301,7 +301,7 @@ class ReadTable(Message, tag=125):
 
 
 class ReadTables(Message, tag=1100):
-    """From a client: get the checksums of several chunks. Answers ChecksumTables. From level 10."""
+    """From a client: get the checksums of several chunks. Answers ChecksumTables."""
 
     chunks: tuple[ReadTable, ...]
 
@@ -376,7 +376,7 @@ class CheckBlocks(Message, tag=128):
 
 
 class FindReplica(Message, tag=133):
-    """Where is the file of this replica? Answers ReplicaFile. Known from level 2 on.
+    """Where is the file of this replica? Answers ReplicaFile.
 
     `boot` identifies the asking machine (`Disk.boot`). Errors as for ReadChunk.
     """
@@ -402,7 +402,7 @@ class ReplicaFile(Message, tag=134):
 
 
 class LoadBlocks(Message, tag=135):
-    """Bring a range of the replica into the page cache. Answers Done. Known from level 2 on.
+    """Bring a range of the replica into the page cache. Answers Done.
 
     A client that reads the replica's file asks for this, so that it never waits for a disk itself.
     Errors as for ReadChunk.

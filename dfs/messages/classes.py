@@ -1,4 +1,4 @@
-"""Requests about storage classes, from level 4 on. Wire ids 510 to 529, 600."""
+"""Requests about storage classes. Wire ids 510 to 529, 600."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ AUTO_IDLE_S = 16 * 86_400  # the `idle_s` of `--idle auto`, with which use is re
 
 
 class Returns(Message, tag=525):
-    """How the files that idleness has moved come back to their class. From level 16 on.
+    """How the files that idleness has moved come back to their class.
 
     `budget_bytes` may return in a day; 0 lets the leader choose. `has_guard` keeps backups from
     bringing files back. Only with `may_decrypt` does a file return from a class with a key to one
@@ -78,7 +78,7 @@ class DefineClass(Message, tag=511):
     creates: bool
     caller: Credentials
     force: bool = False
-    knows_returns: bool = False  # an older release does not, and then the class keeps them
+    knows_returns: bool = False  # if not, the class keeps them
 
 
 class ClassDefined(Message, tag=512):

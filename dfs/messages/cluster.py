@@ -53,7 +53,6 @@ class DiskReport(Message, tag=140):
     missing: bool = False  # the directory is empty, and is not used in place of a missing disk
     slow_sync_s: float = 0.0  # how long a small sync takes, if that is too long; otherwise 0
     pack_reserve_bytes: int = 0  # free space beyond `free_bytes` that only packs may use
-    # The following are from release 0.10.0 on.
     held_bytes: int | None = None  # what the directory takes; None until that is counted
     file_system: str = ""  # as in `DiskSpace`
     damaged: tuple[tuple[int, bytes], ...] = ()  # some replicas, each with a bitmap of such blocks
@@ -66,7 +65,7 @@ class Setup(Message, tag=453):
     keys: tuple[str, ...]  # fingerprints of the keys that it accepts; it proves the first
     key_problem: str = ""  # why it has not taken its key file as it is now
     loopback: str = ""  # its configured address, if only its own machine can connect there
-    storage: Storage | None = None  # of a chunkserver, from release 0.5.0 on
+    storage: Storage | None = None  # of a chunkserver
 
 
 class CountMissingDisks(Message, tag=450):
@@ -195,7 +194,7 @@ class Heartbeat(Message, tag=146):
     repair_bytes: int = 0
     setup: Setup | None = None
     wall_ns: int = 0  # its clock
-    evidence: Evidence | None = None  # from release 0.14.0 on; the answer may be a ServerVerdict
+    evidence: Evidence | None = None  # the answer may be a ServerVerdict
 
 
 # -- master to chunkserver
@@ -260,7 +259,7 @@ class Settled(Message, tag=151):
 
 
 class FenceFresh(Message, tag=459):
-    """No write under an older version of this fresh chunk shall succeed here. From level 4 on.
+    """No write under an older version of this fresh chunk shall succeed here.
 
     A server without a complete replica keeps an empty JOINING one of that version, durably. The
     first write replaces it. Answers the `ReplicaReport` of what the server has now.
@@ -348,8 +347,8 @@ class Masters(Message, tag=164):
 
     addresses: tuple[str, ...]
     drained: tuple[str, ...] = ()
-    servers_in_zone: tuple[int, ...] | None = None  # None without a zone, and before 0.14.0
-    level: int = 0  # of the state, for chunkservers; 0 before 0.14.0
+    servers_in_zone: tuple[int, ...] | None = None  # None without a zone
+    level: int = 0  # of the state, for chunkservers
 
 
 # -- operators
@@ -383,7 +382,6 @@ class ServerStatus(Message, tag=172):
     clock_ahead_s: float = 0.0  # ahead of the masters' clocks
     unreached: str = ""  # why the leader cannot connect to it, though it counts as alive
     machine: str = ""  # as in its configuration
-    # From release 0.14.0 on:
     suspect: str = ""  # why the server or its link is suspect
     suspect_disks: tuple[tuple[str, str], ...] = ()  # paths, each with the reason
     stalled_disks: tuple[str, ...] = ()  # of a dead server: those for which its process waits
@@ -463,8 +461,7 @@ class ClusterStatus(Message, tag=173):
     # The servers that keep the level from rising, as text. Empty when none does, or no leader
     # answers.
     level_awaits: tuple[str, ...] = ()
-    history: History | None = None  # None before the level of snapshots
-    # The defaults of the following fields stand for a master before 0.4.0.
+    history: History | None = None
     started_ns: int = 0  # distinguishes two processes with one id
     born_ns: int = 0  # as in Registered
     setup: Setup | None = None
@@ -474,15 +471,15 @@ class ClusterStatus(Message, tag=173):
     min_copies: int = 0  # how many chunkservers a write needs
     max_sessions: int = 0
     lacks_lease: bool = False  # it leads, but a majority has not confirmed that recently
-    packs: PackStatus | None = None  # from the leader, from release 0.5.0 on
+    packs: PackStatus | None = None  # from the leader
     mirror: MirrorStatus | None = None  # None without a second site
     audit: AuditStatus | None = None  # from the leader, if the trail was ever on
     search: SearchStatus | None = None  # from the leader
-    # From the leader, from release 0.10.0 on:
+    # From the leader:
     fits_bytes: int | None = None  # of new files, with their copies
     spare_machines: int | None = None  # that may fail before a replicated chunk is unreadable
-    blocked_volumes: int = 0  # whose credentials cannot add data; from release 0.12.0 on
-    gateway_keys: tuple[GatewayKeys, ...] = ()  # from release 0.13.0 on
+    blocked_volumes: int = 0  # whose credentials cannot add data
+    gateway_keys: tuple[GatewayKeys, ...] = ()
     erasures: ErasureStatus | None = None  # None: none is unfinished
     shard: ShardStatus | None = None  # None in a cluster that has neither shards nor a region
     gateway_notes: tuple[tuple[str, str], ...] = ()  # code and sentence; from release 0.20.0 on
@@ -566,12 +563,12 @@ class AcceptDisk(Message, tag=452):
 class ResetTime(Message, tag=457):
     """Set the time of the state back to the masters' clocks. Answers Done.
 
-    It is a command of the log, too, from level 3 on.
+    It is a command of the log, too.
     """
 
 
 class NoteTime(Message, tag=458):
-    """A command of the log, from level 3 on, that gives the state the time of its entry.
+    """A command of the log that gives the state the time of its entry.
 
     `leap`: the times before and after a clock jump that the leader has seen below level 3, or
     nothing.
@@ -652,4 +649,4 @@ class RepairStatus(Message, tag=184):
     stuck: str = ""  # why waiting work cannot be done now (no free space, ...), or ""
     queue: tuple[QueuedWork, ...] = ()  # the kinds that have any work, the most urgent first
     client_bytes: int = 0  # that chunkservers have read and written for clients, under this leader
-    durability: Durability | None = None  # from release 0.14.0 on, once the leader knows enough
+    durability: Durability | None = None  # once the leader knows enough

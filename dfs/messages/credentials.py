@@ -1,4 +1,4 @@
-"""Credentials, which open one volume or give one role. From level 11 on.
+"""Credentials, which open one volume or give one role.
 
 Wire ids 1200 to 1218, 1300 and 1302.
 
@@ -129,7 +129,7 @@ class CredentialList(Message, tag=1209):
 
     records: tuple[CredentialRecord, ...]
     sessions: dict[str, int]
-    retained: RetainedLimits = ()  # of their volumes; since 0.14.0 also of other ready ones
+    retained: RetainedLimits = ()  # of their volumes, and of other ready ones
     has_all_volumes: bool = False  # `retained` lacks none that is ready
 
 
@@ -173,7 +173,7 @@ class FollowCredential(Message, tag=1214):
 class EndWrites(Message, tag=1300):
     """To a chunkserver: refuse the write tokens that these chunks have got until now.
 
-    Answers Done. From level 12 on.
+    Answers Done.
     """
 
     handles: tuple[int, ...]
@@ -181,7 +181,7 @@ class EndWrites(Message, tag=1300):
 
 
 class FollowRetained(Message, tag=1302):
-    """A command of a mirror's log: limit a volume's history as at the source. From level 12 on."""
+    """A command of a mirror's log: limit a volume's history as at the source."""
 
     volume: int
     retained_max: int | None

@@ -1,4 +1,4 @@
-"""Erasure, from level 12 on. Wire ids 1430 to 1459, 1560 and 1561.
+"""Erasure. Wire ids 1430 to 1459, 1560 and 1561.
 
 All requests but `FindErased` need the cluster key. A request concerns one cluster. Reports of
 several can be merged: their counts add up, and a place has the highest of its states.
@@ -16,10 +16,7 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.paths import HIDDEN
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import EVERY_DAY
 
-LEVEL = EVERY_DAY
-TOO_EARLY = "there is no erasure until all nodes run dfs 0.13.0 (docs/operate/upgrading.md)"
 PATHS_MAX, PATH_MAX_BYTES = 100, 4096
 FOUND_MAX = 1000  # inodes in one `FindErased`
 LISTED_MAX = 100  # paths in one list of a plan or a report

@@ -21,7 +21,7 @@ class GetChanges(Message, tag=270):
 
     `waits`: the answer is delayed for up to `WAIT_S`, until there is a change after `number`, and
     until the leader's next round for waiting readers. `locates` asks for `Changed.names`, and has
-    the index of names made. Leaders before 0.6.0 ignore both.
+    the index of names made.
     """
 
     feed: int = 0

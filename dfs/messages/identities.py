@@ -1,4 +1,4 @@
-"""The identities of files, from level 9 on. Wire ids 780 to 789.
+"""The identities of files. Wire ids 780 to 789.
 
 An identity is a number that stays with a file when a save, or a move that copies, gives it another
 inode. The inode that has it now is its *holder*. `master.state.identities` has the rules. The
@@ -61,8 +61,8 @@ class PassIdentity(Message, tag=785):
 class ExpectCopyMove(Message, tag=786):
     """User `uid` is about to move `source` to that name by copying and removing. Answers Done.
 
-    From level 12 on, the `directory` may be `OTHER_SHARD`, without a name. So may the `source`, if
-    it is another file than the one that it replaces.
+    The `directory` may be `OTHER_SHARD`, without a name. So may the `source`, if it is another file
+    than the one that it replaces.
     """
 
     source: int

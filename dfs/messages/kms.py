@@ -1,4 +1,4 @@
-"""How processes are doing with their wrapped keys, from level 12 on. Wire ids 1400 to 1429.
+"""How processes are doing with their wrapped keys. Wire ids 1400 to 1429.
 
 No message contains a key, plain or wrapped. Chunkservers report with their heartbeats (`Storage`).
 """

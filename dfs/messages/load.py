@@ -6,15 +6,14 @@ from dfs.rpc.codec import Message
 
 
 class GetLoad(Message, tag=1220):
-    """Answers `ServerLoad`. Masters and chunkservers accept this from release 0.12.0 on."""
+    """Answers `ServerLoad`. Masters and chunkservers accept this."""
 
 
 class ClientLoad(Message, tag=1221):
     """Counters of one client, which only rise while `since` stays the same.
 
-    `client` is its own description, and "" for older releases. `credential` is "" for the cluster
-    key. `requests` are by kind; a batch of changes counts as its operations. `throttled`: requests
-    that a limit has delayed.
+    `client` is its own description. `credential` is "" for the cluster key. `requests` are by kind;
+    a batch of changes counts as its operations. `throttled`: requests that a limit has delayed.
     """
 
     host: str

@@ -105,8 +105,7 @@ class FileLocks(Message, tag=106):
 class InheritLocks(Message, tag=690):
     """A mount's new process takes over the locks of its `predecessor`, whose process has ended.
 
-    From level 8 on. Answers Done, or ENOLCK if that session is over: others may have had the locks
-    meanwhile.
+    Answers Done, or ENOLCK if that session is over: others may have had the locks meanwhile.
     """
 
     session: int

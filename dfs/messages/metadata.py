@@ -94,8 +94,8 @@ class Registered(Message, tag=62):
     leaves operations that need space to the leader, which refuses them. `level`: that of the state
     (`dfs.upgrade.levels`), which all chunkservers know, so the client may send them messages of it.
     `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
-    client must not write (`dfs.client.snapshot_pause`). `passes_sizes`: this leader answers
-    `dfs.messages.sizes.AnnounceSize`.
+    client must not write (`dfs.client.snapshot_pause`). `passes_sizes` is always true: clients of
+    0.20.0 send `dfs.messages.sizes.AnnounceSize` only then.
     """
 
     introduced: bool
@@ -226,7 +226,7 @@ class GetChunks(Message, tag=83):
     """Get the chunks [first_index, first_index + count) of a file. Answers ChunkMap.
 
     Chunks beyond `CHUNKS_MAX` are left out of the answer. They must not be taken for holes.
-    With `skips_hole`, from level 12 on, the range begins at the next chunk that exists.
+    With `skips_hole` the range begins at the next chunk that exists.
     """
 
     inode: int
@@ -263,12 +263,12 @@ class ChunkLocation(Message, tag=85):
     `blocks`: how many of its blocks are allocated on disk, as far as the masters know. `shared`:
     other files have or had the same chunk, so a writer makes a copy first.
 
-    From level 4 on: an overlay has `bases`, and does not have their blocks itself. A packed chunk
-    has a `recipe`: a pack, and the number of an item in it. It is `shared`, durable, and has no
-    replicas; `replicas` are servers that read it from its packs if a request names the recipe.
+    An overlay has `bases`, and does not have their blocks itself. A packed chunk has a `recipe`: a
+    pack, and the number of an item in it. It is `shared`, durable, and has no replicas; `replicas`
+    are servers that read it from its packs if a request names the recipe.
 
-    From level 10 on, for disk caches: `founding` is the id that makes the handle unique among all
-    clusters, or 0. `has_key`: the storage class of the chunk or of its file encrypts.
+    For disk caches: `founding` is the id that makes the handle unique among all clusters, or 0.
+    `has_key`: the storage class of the chunk or of its file encrypts.
 
     From level 22 on: `key_class` is the storage class whose key encrypts the chunk as it is stored,
     or 0. A writer that creates its replicas names the `key_digest`.

@@ -1,10 +1,7 @@
 """A second site: what `dfs mirror` and the leader of its own cluster say. Wire ids 609 to 639.
 
-Those from 760 to 769 begin at level 9.
-
-The others are known from level 7 on.
-`docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the
-messages between the sites. Masters store `Site` as it is encoded here.
+`docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the messages between the sites.
+Masters store `Site` as it is encoded here.
 """
 
 from __future__ import annotations
@@ -16,7 +13,6 @@ from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation
 from dfs.rpc.codec import Message
 
-TOO_EARLY = "mirroring begins when all masters and chunkservers run dfs 0.8.0; see `dfs status`"
 MARK_GONE = "mark gone"  # as `detail`: the source has removed the mark, so begin another round
 PRESENT = 0  # as a mark's token: the rows as they are now
 NO_LINEAGE = -1  # of a mirror whose rows may have changed since they landed
@@ -46,7 +42,7 @@ class Phase(enum.IntEnum):
     ROWS = 0
     EXTENTS = 1
     LIMITS = 2  # of quotas
-    TRASH_DAYS = 3  # of directories, from level 9 on. They are read whole, so no round stores this
+    TRASH_DAYS = 3  # of directories. They are read whole, so no round stores this
 
 
 class Mark(Message, tag=610):
@@ -280,7 +276,7 @@ class ReadRows(Message, tag=627):
     base: int
     cursor: Cursor
     end: bytes = b"\xff"
-    with_access_times: bool = False  # from level 9 on
+    with_access_times: bool = False
 
 
 class RowPage(Message, tag=628):
@@ -345,7 +341,7 @@ class NewChunk(Message, tag=634):
     wanted: int
     has_replicas: bool
     bases: tuple[tuple[int, bytes], ...] = ()
-    is_due: bool = False  # from level 9 on: the source has packed it, so its age does not count
+    is_due: bool = False  # the source has packed it, so its age does not count
     key_class: int = 0
 
 

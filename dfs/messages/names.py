@@ -6,7 +6,7 @@ from dfs.rpc.codec import Message
 
 
 class GetNames(Message, tag=330):
-    """Which names lead to the inode? Answers `Names`. Known from level 2 on.
+    """Which names lead to the inode? Answers `Names`.
 
     The first request has the index made. Until that is whole, requests are refused as OVERLOADED.
     `lost` asks for the names in the trash instead.

@@ -1,4 +1,4 @@
-"""The data of several new files in one message, from level 10 on. Wire ids 1120 and 1121.
+"""The data of several new files in one message. Wire ids 1120 and 1121.
 
 `dfs.client.chunks.write_batches` sends it, and `chunkserver.new_replicas` answers it.
 """

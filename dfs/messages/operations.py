@@ -150,7 +150,7 @@ class Rename(Message, tag=27):
     knows.
 
     Between quotas it fails with EXDEV, unless the tree has at most `reassigns_max` names. Only the
-    leader carries out such a rename, from level 13 on.
+    leader carries out such a rename.
     """
 
     parent: int
@@ -196,7 +196,7 @@ class SetAttributes(Message, tag=28):
     grow_only: bool = False
     keep_tail: bool = False
     flags: int | None = None  # chattr(1): `dfs.namespace.flags`
-    keep: int = 0  # a `Keep`, for the contents that a truncation to 0 loses; from level 19 on
+    keep: int = 0  # a `Keep`, for the contents that a truncation to 0 loses
 
 
 class SetXattr(Message, tag=29):
@@ -237,13 +237,12 @@ class CommitWrite(Message, tag=31):
     the replicas: index and generation of each. `written` names the fresh chunks that now have all
     their replicas: index and handle of each. `blocks` says how many blocks of a chunk are allocated
     on disk: for each chunk its index, the number of blocks, and the number that the writer knew
-    before. `open_ended` (from level 2 on, see `dfs.upgrade.levels`): until the next change of its
-    data, the writer defers the size: it sends the file's end to the chunk in which the file ends
-    now (`dfs.client.file.deferred_size`).
+    before. `open_ended`: until the next change of its data, the writer defers the size: it sends
+    the file's end to the chunk in which the file ends now (`dfs.client.file.deferred_size`).
 
-    `taken` (from level 4 on) names blocks that overlays have stopped borrowing, and that are
-    durable there: index, handle and a bitmap for each overlay. An overlay in `cuts` stops borrowing
-    all blocks that are truncated; the writer has copied what stays of the first one.
+    `taken` names blocks that overlays have stopped borrowing, and that are durable there: index,
+    handle and a bitmap for each overlay. An overlay in `cuts` stops borrowing all blocks that are
+    truncated; the writer has copied what stays of the first one.
     """
 
     inode: int
@@ -276,7 +275,7 @@ class SetContents(Message, tag=34):
 
 
 class CreateSmallFile(Message, tag=41):
-    """An exclusive `Create` and a `SetContents` as one change, from level 5 on.
+    """An exclusive `Create` and a `SetContents` as one change.
 
     So the file needs no temporary name to appear whole. It is not opened.
     """
@@ -356,12 +355,12 @@ class ReplaceChunk(Message, tag=36):
     `blocks` is the number of its blocks with data. Nothing changes if the file has another chunk
     there by now, or was truncated there. Answers `ChunkMap` with the chunk as it is.
 
-    With `bases` (from level 4 on) the copy is an overlay. Each is the handle of a durable chunk
-    that nobody writes to, and a bitmap of the blocks that are borrowed from it. `blocks` does not
-    count these. Nothing changes if a base is gone.
+    With `bases` the copy is an overlay. Each is the handle of a durable chunk that nobody writes
+    to, and a bitmap of the blocks that are borrowed from it. `blocks` does not count these. Nothing
+    changes if a base is gone.
 
-    With a `caller` (from level 14 on) the copy contains a write. If the chunk is replaced, that is
-    committed in the same step, as by a `CommitWrite` with that and the next three fields.
+    With a `caller` the copy contains a write. If the chunk is replaced, that is committed in the
+    same step, as by a `CommitWrite` with that and the next three fields.
 
     With a `contents_version` (from level 22 on) the copy is that of a small file's row, which it
     replaces if the file still has that `data_version`. Neither this nor any time changes.
@@ -393,7 +392,7 @@ class QuotaState(enum.IntEnum):
 
 
 class TemporaryStep(enum.IntEnum):
-    """The life of a quota that only counts a large tree for its rename. From level 13 on."""
+    """The life of a quota that only counts a large tree for its rename."""
 
     BEGIN = 1
     COUNTED = 2
@@ -446,14 +445,14 @@ class TakeRoom(Message, tag=39):
 
 
 class SetClass(Message, tag=40):
-    """Give an inode and its chunks a storage class, from level 4 on.
+    """Give an inode and its chunks a storage class.
 
     No time of the inode changes, except the atime if the class passes idle files on.
     EPERM unless the caller is the owner or root; CONFIG for an unknown class. One operation looks
     at a bounded number of chunks, from `first_index` on. Answers `metadata.ClassSet`, which says
     where the next operation has to go on.
 
-    The file loses its home class, so it stays. From level 16 on, root may name a `home_class`.
+    The file loses its home class, so it stays. Root may name a `home_class`.
 
     A credential may only give a class with a key to an empty file, and has to name an inode that
     has this class: `like`. So a mount's rescued copy of a file gets the file's key.
@@ -468,7 +467,7 @@ class SetClass(Message, tag=40):
 
 
 class MakeJunction(Message, tag=1510):
-    """In shard 0, from level 12 on: have a new name lead to a directory of another shard.
+    """In shard 0: have a new name lead to a directory of another shard.
 
     EPERM unless uid is 0. EXDEV under a quota.
     """
@@ -489,7 +488,7 @@ class RemoveJunction(Message, tag=1511):
 
 
 class SetBirthTimes(Message, tag=1740):
-    """Give copies the birth times of their originals. From level 13 on; not for credentials.
+    """Give copies the birth times of their originals. Not for credentials.
 
     `times` are inodes with their new times. All must count against the quota of the directory
     `inode` (EINVAL). No other time changes.
@@ -502,8 +501,8 @@ class SetBirthTimes(Message, tag=1740):
 class ChargeDirectory(Message, tag=1800):
     """Have a directory take so many more bytes, for data that is stored elsewhere on its behalf.
 
-    From level 19 on; not for credentials. The total never falls below 0. It counts for `du` and
-    for quotas, which do not refuse it. `Inode.rdev` has it exactly, and `Inode.blocks` rounded up.
+    Not for credentials. The total never falls below 0. It counts for `du` and for quotas, which do
+    not refuse it. `Inode.rdev` has it exactly, and `Inode.blocks` rounded up.
     """
 
     inode: int

@@ -1,4 +1,4 @@
-"""Messages about packs between the leader and chunkservers, from level 4 on. Ids 530 to 569, 592.
+"""Messages about packs between the leader and chunkservers. Ids 530 to 569, 592.
 
 The leader orders jobs over a server's control connection. While a server works on one, it asks the
 leader for what it needs, and names the job. It keeps nothing between two orders. A job's result
@@ -61,7 +61,7 @@ class PackedChunk(Message, tag=532):
     hooks: tuple[bytes, ...]
     uses: tuple[tuple[int, bytes], ...]
     length_bytes: int = 0
-    cut_bytes: int = 0  # what lay beyond was left out; 0: nothing. From level 9 on
+    cut_bytes: int = 0  # what lay beyond was left out; 0: nothing
 
 
 class Trailer(Message, tag=533):
@@ -176,7 +176,7 @@ class PackChunks(Message, tag=550):
     """Write these chunks into new packs, numbered from `first_pack` on. Answers Packed.
 
     `reusable` has chunks, each with the packs in which it may take over segments of its own recipe
-    or of its bases' without reading them. Older servers ignore that, and read everything.
+    or of its bases' without reading them.
     """
 
     job: int
@@ -186,7 +186,7 @@ class PackChunks(Message, tag=550):
     chunks: tuple[ChunkLocation, ...]
     pack_bytes: int
     definition: StorageClass | None = None
-    uses_frames: bool = False  # from level 14 on
+    uses_frames: bool = False
     reusable: tuple[tuple[int, tuple[int, ...]], ...] = ()
 
 
@@ -254,7 +254,7 @@ class UnpackChunk(Message, tag=557):
     handle: int
     version: int
     recipe: tuple[int, int]
-    is_cut: bool = False  # the chunk's end is erased. From level 10 on
+    is_cut: bool = False  # the chunk's end is erased
     key_digest: bytes = b""  # of the key that encrypts the replica. From level 22 on
 
 
@@ -296,7 +296,7 @@ class CheckRecipes(Message, tag=562):
 
 
 class CheckItems(Message, tag=546):
-    """Read these items of a pack, from `first_item` on and then the others. From level 9 on.
+    """Read these items of a pack, from `first_item` on and then the others.
 
     Answers ItemsChecked. It fails if servers or the whole bucket are away, since that says nothing
     about the pack.

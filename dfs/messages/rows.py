@@ -25,14 +25,14 @@ class Wanted(Message, tag=90):
     return a small file's contents. `by_name`: the listing is in the byte order of the names and
     begins after `after_name`. `along`: the client would like these rows, but no lease of another
     client is recalled only for them; a listing then comes only with a lease. `location`: return the
-    chunk of a file of up to `LOCATED_MAX_BYTES`, or of those that `names` lead to (level 10).
-    `following`: add so many names that follow the first of `names` in the order of cookies, with
-    the inodes that no other client owns. `since_cookie`: with a lease on the directory, add the
-    names from this cookie on, without their inodes.
+    chunk of a file of up to `LOCATED_MAX_BYTES`, or of those that `names` lead to. `following`: add
+    so many names that follow the first of `names` in the order of cookies, with the inodes that no
+    other client owns. `since_cookie`: with a lease on the directory, add the names from this cookie
+    on, without their inodes.
 
     `waits`, alone or with `own`: the rows are of no use without a lease, so the request waits in
     the inode's queue. An open file gets one also without a name, and above `max_leases`. An answer
-    without a lease means that there is none to be had, or comes from an older leader.
+    without a lease means that there is none to be had.
     """
 
     inode: int
@@ -103,7 +103,7 @@ class Rows(Message, tag=93):
 
     `only_user`: files that the client owns now, and that no other mount has open. It need not
     announce their sizes (`dfs.messages.sizes`). `proofs`: by inode, what a client with a credential
-    shows a new leader for its ownership; from level 12 on.
+    shows a new leader for its ownership.
 
     Of the inodes that the client owns now, the `contended` ones keep changing hands, and those in
     `clean_tails` had no bytes beyond their end in that `data_version`. `repairs` changes when fsck
@@ -135,9 +135,8 @@ class Changing(Message, tag=94):
 class Recall(Message, tag=95):
     """The leader asks a client to invalidate these rows. Answers `Recalled` once none is cached.
 
-    `session` is the session that has the leases; 0: an older leader does not name it. A client that
-    has given up that session answers NO_SESSION. Chunkservers then have to learn first that the
-    session has ended.
+    `session` is the session that has the leases. A client that has given up that session answers
+    NO_SESSION. Chunkservers then have to learn first that the session has ended.
     """
 
     changing: tuple[Changing, ...]
@@ -161,7 +160,7 @@ class ReturnLeases(Message, tag=97):
     Answers Done; rows sent before that are no longer leased. The client keeps its leases on the
     inodes in `disowned`, but does not own them any more. With `owns_nothing` that holds for all.
     `opens` and `clean_tails` are as in `Recalled`, for an inode that the leader has called
-    `contended`: an older leader would ignore them.
+    `contended`.
     """
 
     session: int

@@ -1,4 +1,4 @@
-"""Search, from level 8 on. Wire ids 680 to 689.
+"""Search. Wire ids 680 to 689.
 
 A search process reports to the leader, where gateways and commands find its address.
 """
@@ -85,7 +85,7 @@ class Hits(Message, tag=687):
 
 
 class SearchExactly(Message, tag=688):
-    """To a search process, from level 16 on. Answers `Candidates` with inodes above `after`.
+    """To a search process. Answers `Candidates` with inodes above `after`.
 
     Of `search`, the fields `in_text`, `since_ns` and `offset` are not used. `labels` stand for tags
     and metadata (`dfs.gateway.search._tags`). The ranges include both ends.

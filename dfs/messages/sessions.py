@@ -118,7 +118,7 @@ class DropSession(Message, tag=254):
 
 
 class GetOpenFiles(Message, tag=1741):
-    """Which files of that volume do other sessions have open? From level 13 on.
+    """Which files of that volume do other sessions have open?
 
     Answers `OpenFiles`, as of the clients' last heartbeats.
     """

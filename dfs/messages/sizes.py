@@ -1,8 +1,7 @@
 """Announcements of a file's new size to the mounts that have it open. Wire ids 480 to 482.
 
-`docs/internals/leases.md` describes the protocol. It stores nothing, so it does not wait for a
-level. These messages go only to a peer that has said that it knows them: `Registered.passes_sizes`
-and `RegisterOpens.follows_sizes`.
+`docs/internals/leases.md` describes the protocol. It stores nothing. A client gets sizes only if it
+has asked for them with `RegisterOpens.follows_sizes`.
 """
 
 from __future__ import annotations

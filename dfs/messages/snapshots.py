@@ -1,4 +1,4 @@
-"""Snapshots of the whole file system. Wire ids 280 to 299, and 315. Known from level 2 on.
+"""Snapshots of the whole file system. Wire ids 280 to 299, and 315.
 
 `master.history.snapshots.taking` describes how one is taken, and `master.state.snapshots` their
 records.
@@ -7,10 +7,7 @@ records.
 from __future__ import annotations
 
 from dfs.rpc.codec import Message
-from dfs.upgrade import levels
 
-LEVEL = levels.HISTORY
-TOO_EARLY = "snapshots begin when all masters and chunkservers run dfs 0.3.0; see `dfs status`"
 BEFORE_REWIND, ON_ALERT = "rewind", "alert"
 
 # -- operators and the leader
@@ -39,11 +36,11 @@ class CreateSnapshot(Message, tag=281):
     `name` the snapshot is named after its time. Raises EEXIST, EINVAL, ENOSPC, and EBUSY with the
     reason why no snapshot can be taken now.
 
-    `rewinds_to` (from level 15 on) is the number of the snapshot to which a folder is about to be
-    rewound (ENOENT). That one is protected for a day, and the new one expires by itself. If its
-    name is taken, it gets a number. A volume's credential must name a snapshot, and give no name.
-    `person` is the uid of who rewinds. From level 19 on, only their own rewinds displace it.
-    What they restore through `session` raises no alert.
+    `rewinds_to` is the number of the snapshot to which a folder is about to be rewound (ENOENT).
+    That one is protected for a day, and the new one expires by itself. If its name is taken, it
+    gets a number. A volume's credential must name a snapshot, and give no name. `person` is the uid
+    of who rewinds. Only their own rewinds displace it. What they restore through `session` raises
+    no alert.
     """
 
     token: int
@@ -74,8 +71,8 @@ class ListSnapshots(Message, tag=283):
 class Schedule(Message, tag=284):
     """A snapshot every so many seconds, of which the newest `keep` stay. `due_ns`: the next one.
 
-    With `if_changed` (from level 15 on), one is skipped unless people's files have changed. They
-    expire after `keep` intervals, and may be evicted at any age when space runs out.
+    With `if_changed`, one is skipped unless people's files have changed. They expire after `keep`
+    intervals, and may be evicted at any age when space runs out.
     """
 
     every_s: int

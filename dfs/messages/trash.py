@@ -10,9 +10,6 @@ import enum
 
 from dfs.messages.common import Attributes, Credentials
 from dfs.rpc.codec import Message
-from dfs.upgrade import levels
-
-LEVEL = levels.RETENTION  # from here on the leader knows the ids from 400 on
 
 
 class How(enum.IntEnum):
@@ -45,12 +42,12 @@ class ListLost(Message, tag=260):
     below: int = 0
     since_ns: int = 0
     place: int = 0
-    with_attributes: bool = False  # leaders before 0.16.0 ignore it
+    with_attributes: bool = False
     above_ns: int = 0  # a router fills it in with `Sighted.closed_until_ns` of the junction
 
 
 class ListEmptied(Message, tag=400):
-    """List the lost contents of a directory's files, from level 3 on. Answers `LostNames`.
+    """List the lost contents of a directory's files. Answers `LostNames`.
 
     The page may be empty although more follow. Raises as `ListLost`.
     """
@@ -88,7 +85,7 @@ class LostNames(Message, tag=262):
 
     lost: tuple[LostName, ...]
     complete: bool
-    after: bytes = b""  # for the next page; an older leader leaves it to the last name
+    after: bytes = b""  # for the next page
     arrived_ns: int = 0  # since when `place` has been `below`; only for a request with a `name`
     closed_until_ns: int = 0  # the caller sees no earlier losses of others; also only with a `name`
 
@@ -111,7 +108,7 @@ class Losses(Message, tag=338):
 
 
 class FindLossesOf(Message, tag=406):
-    """In which directories has that user removed names? From level 3 on. Answers `LossesOf`.
+    """In which directories has that user removed names? Answers `LossesOf`.
 
     Like `FindLosses` otherwise. A directory may be in several answers.
     """
@@ -204,13 +201,13 @@ class NameHint(Message, tag=1720):
 
 
 class RestorePage(Message, tag=402):
-    """Take one step of a restore, from level 3 on. Answers `StepTaken`.
+    """Take one step of a restore. Answers `StepTaken`.
 
     It brings back what restored directories still lack. With `since_ns` it also undoes all losses
     from then on; with `removed_only` not those of files that exist. What was lost before
     `earliest_ns` is left alone in any case. `hints` is None, unless the client has the key of an
-    encrypted folder. An older leader ignores it, and never asks for any. `asked_ns` is the same
-    in all attempts at one request, so that the answer counts what the earlier ones have restored.
+    encrypted folder. `asked_ns` is the same in all attempts at one request, so that the answer
+    counts what the earlier ones have restored.
     """
 
     step: RestoreStep
@@ -377,7 +374,7 @@ class Kept(Message, tag=268):
 
 
 class PurgeLost(Message, tag=408):
-    """Purge these names and ids of a directory, from level 8 on. Answers as `EmptyTrash`.
+    """Purge these names and ids of a directory. Answers as `EmptyTrash`.
 
     A removed directory goes with all that was in it.
     """

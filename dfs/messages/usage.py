@@ -1,4 +1,4 @@
-"""Who fills the cluster: `dfs usage`. From level 11 on. Wire ids 1270 to 1275.
+"""Who fills the cluster: `dfs usage`. Wire ids 1270 to 1275.
 
 Bytes are those of files, as `du` counts them: before replication, compression and deduplication.
 """
@@ -62,8 +62,8 @@ class UsageCount(Message, tag=1272):
     owners: tuple[UsageGroup, ...]
     classes: tuple[UsageGroup, ...]
     ages: tuple[UsageGroup, ...]
-    groups: tuple[UsageGroup, ...] = ()  # by gid, like `owners`; from 0.14.0 on
-    tiers: tuple[TierUse, ...] = ()  # from 0.17.0 on
+    groups: tuple[UsageGroup, ...] = ()  # by gid, like `owners`
+    tiers: tuple[TierUse, ...] = ()
 
 
 class SpaceSample(Message, tag=1273):

@@ -1,4 +1,4 @@
-"""Volumes: directories that credentials open. From level 11 on. Wire ids 1250 to 1259, 1743."""
+"""Volumes: directories that credentials open. Wire ids 1250 to 1259, 1743."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Volumes(Message, tag=1254):
 
 
 class FollowVolume(Message, tag=1743):
-    """A command of a mirror's log: take a step that the source has taken. From level 13 on."""
+    """A command of a mirror's log: take a step that the source has taken."""
 
     inode: int
     step: VolumeStep

@@ -49,7 +49,6 @@ from dfs.mirror.space import SpaceKeeper
 from dfs.namespace.records import Extent
 from dfs.rpc.retry import retry
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import IDENTITY
 
 log = logging.getLogger(__name__)
 
@@ -163,8 +162,8 @@ class Extents:
             builder = _Builder(self._shared, own, similar, theirs.with_data & equal, fetched)
             async with self._space.writing(size_bytes) if self._space else nullcontext():
                 handle, new = await builder.write(extent.generation)
-                is_due = table.is_packed and self._shared.sessions.level >= IDENTITY
-                await self._commit(staged(handle, replace(new, is_due=is_due)), builder.began_at)
+                new = replace(new, is_due=table.is_packed)
+                await self._commit(staged(handle, new), builder.began_at)
         finally:
             self._memory.give_back(size_bytes)
 

@@ -1,8 +1,8 @@
 """Matches the storage classes of two sites by name. Each site defines its own. Pure.
 
-A mirror copies the classes without a key that it lacks (`master.mirror.classes`). Below level 9 it
-cannot, and uses `standard`. What the source encrypts must not be stored unencrypted, so for that
-the mirror needs an encrypted class of the same name.
+A mirror copies the classes without a key that it lacks (`master.mirror.classes`). What the source
+encrypts must not be stored unencrypted, so for that the mirror needs an encrypted class of the same
+name.
 """
 
 from __future__ import annotations

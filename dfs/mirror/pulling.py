@@ -60,7 +60,7 @@ from dfs.mirror.space import SpaceKeeper
 from dfs.namespace import site_rows
 from dfs.namespace.records import decode_contents, key
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from dfs.upgrade.levels import IDENTITY, OURS, TENANTS
+from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,6 @@ class Puller:
 
     def __init__(self, shared: Shared, link: Link, space: SpaceKeeper | None = None) -> None:
         self._shared, self._link, self._space = shared, link, space
-        self._source_level = 0
         self._clock, self._leader = shared.env.clock, shared.leader
         self._listed_at = -math.inf
         self._copied_at = -math.inf
@@ -106,9 +105,7 @@ class Puller:
         if source.level > self._shared.sessions.level:
             text = "the source has finished its upgrade, and the mirror has not: see `dfs status`"
             raise Failure(Code.CONFIG, f"{text} at the mirror")
-        self._source_level = source.level
-        if self._shared.sessions.level >= IDENTITY:
-            await self._leader.ask(lambda: CopyClasses(source.definitions), Done, may_last=True)
+        await self._leader.ask(lambda: CopyClasses(source.definitions), Done, may_last=True)
         if source.audit is not None and source.audit.is_on:
             await self._copy_audit_settings(source.audit)
         ours = await self._leader.call(ListClasses(), Classes)
@@ -121,8 +118,6 @@ class Puller:
 
     async def _copy_credentials(self) -> None:
         """Take over the credentials of volumes, so that their clients can move to this site."""
-        if self._shared.sessions.level < TENANTS:
-            return
         source = await self._link.ask(Hello(OURS, credentials=True), Greeting)
         if source.site == (await self._leader.call(GetMirror(), MirrorStatus)).site.other:
             copy = CopyCredentials(source.credentials, source.retained, source.has_all_volumes)
@@ -155,9 +150,7 @@ class Puller:
         await self._copy_credentials()
         self._copied_at = -math.inf  # those of new volumes have to wait for this round
         classes = await self._classes()
-        self.transfer = Transfer(
-            self._shared, self._link, classes, round, self._space, self._source_level
-        )
+        self.transfer = Transfer(self._shared, self._link, classes, round, self._space)
         try:
             await self.transfer.run()
         except Failure as failure:
@@ -215,9 +208,7 @@ class Transfer:
         classes: ClassMatch,
         round: Round,
         space: SpaceKeeper | None = None,
-        source_level: int = 0,
     ) -> None:
-        self._source_level = source_level
         self._shared, self._link, self._classes, self._round = shared, link, classes, round
         self._mark, self._cursor = round.mark.token, round.cursor
         self.extents = Extents(shared, link, round, self._note_loss, space)
@@ -232,7 +223,7 @@ class Transfer:
             if self._round.base or cursor.phase == Phase.LIMITS:
                 page = await self._page(ReadRows(self._mark, self._round.base, cursor))
                 await self._stage(page.rows)
-                if page.cursor is None and self._source_level >= IDENTITY:
+                if page.cursor is None:
                     await self._stage_trash_days()
                 await self._note(page.cursor)
             else:
@@ -262,7 +253,7 @@ class Transfer:
         await self._note(self._cursor, lost=1)
 
     async def _page(self, question: ReadRows) -> RowPage:
-        question = replace(question, with_access_times=self._source_level >= IDENTITY)
+        question = replace(question, with_access_times=True)
         page = await self._link.ask(question, RowPage)
         cursor = page.cursor
         if cursor == question.cursor or (

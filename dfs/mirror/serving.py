@@ -46,7 +46,7 @@ from dfs.mirror.reading import Hasher, StoredChunk, rows_between
 from dfs.namespace import site_rows
 from dfs.rpc import Handlers, Reply, Request
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import OFFICE, OURS, TENANTS
+from dfs.upgrade.levels import OURS
 
 RANGE_WORK, PAGE_WORK = 32, 4096  # see `Hasher`
 
@@ -82,8 +82,7 @@ class Serving:
                 has_copy=site.landed is not None,
                 lost_chunks=site.lost_chunks,
             )
-        # `level` may be a heartbeat behind, and the mirror revokes what the answer lacks.
-        if hello.credentials and await snapshots.has_level(self._client, TENANTS):
+        if hello.credentials:
             listed = await self._leader.call(ListCredentials(), CredentialList)
             of_volumes = tuple(record for record in listed.records if record.credential.volume)
             greeting = replace(
@@ -97,14 +96,13 @@ class Serving:
     async def _with_lists(self, greeting: Greeting) -> Greeting:
         classes = (await self._leader.call(ListClasses(), Classes)).classes
         taken = (await snapshots.listed(self._client)).snapshots
-        if greeting.level >= OFFICE:
-            trail = await self._leader.call(GetAudit(), AuditStatus)
-            greeting = replace(greeting, audit=trail.settings)
+        trail = await self._leader.call(GetAudit(), AuditStatus)
         return replace(
             greeting,
             classes=tuple((one.number, one.name, bool(one.key)) for one in classes),
             snapshots=tuple(one.taken_ns for one in taken if not (one.every_s or one.occasion)),
             definitions=classes,
+            audit=trail.settings,
         )
 
     async def _next_mark(self, message: NextMark) -> Offer:

@@ -38,7 +38,6 @@ from dfs.moves.comparing import Pair, Successor
 from dfs.moves.copying import ShardCopier, days_of
 from dfs.namespace import flags
 from dfs.namespace.paths import join
-from dfs.upgrade.levels import BIRTH_TIMES
 
 BIRTH_TIMES_AT_ONCE = 500
 AS_ABOVE = -1  # for `SetKeep`
@@ -293,7 +292,6 @@ class IncrementalCopy:
     async def _set_birth_times(self) -> None:
         """The trash keeps a name by its age, which must not begin anew."""
         times, self._birth_times = self._birth_times, []
-        if (await self._client.client_of(self._top.inode)).level >= BIRTH_TIMES:
-            for start in range(0, len(times), BIRTH_TIMES_AT_ONCE):
-                some = tuple(times[start : start + BIRTH_TIMES_AT_ONCE])
-                await self._files.perform(SetBirthTimes(self._top.inode, some))
+        for start in range(0, len(times), BIRTH_TIMES_AT_ONCE):
+            some = tuple(times[start : start + BIRTH_TIMES_AT_ONCE])
+            await self._files.perform(SetBirthTimes(self._top.inode, some))

@@ -16,7 +16,7 @@ from dfs.moves import checks, credentials
 from dfs.moves.sides import Side
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
-from dfs.upgrade.levels import BIRTH_TIMES, ENCRYPTED_REPLICAS, OPEN_FILES
+from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 
 
 class Preview(NamedTuple):
@@ -46,17 +46,12 @@ async def preview(router: Client, move: Move) -> Preview:
     if not encrypts_replicas and await _has_encrypted_files(source, move.source):
         text = f"encrypted files will be in plain text in shard {move.shard} until they are packed"
         warnings.append(f"{text}: run `dfs class apply {path}` after the move")
-    if not await snapshots.has_level(target, BIRTH_TIMES):
-        text = "the trash will take all files for new, and keep them only briefly"
-        warnings.append(f"{text}: finish the upgrade of shard {move.shard} first")
     return Preview(names, warnings)
 
 
 async def open_files(router: Client, root: int) -> list[str]:
     """Return a line for each of the first files that other clients have open in a volume."""
     shard = await router.client_of(root)
-    if shard.level < OPEN_FILES:
-        return []
     found = await shard.cluster_call(GetOpenFiles(root, shard.session), OpenFiles)
     if not found.files:
         return []

@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from dfs.admin import quota_trees, shards, volumes
+from dfs.admin import quota_trees, volumes
 from dfs.admin.operator import Operator
 from dfs.client import Client, file_use
 from dfs.client.shards import crossings, moves
@@ -71,7 +71,6 @@ async def move(
     With `force` it also moves while programs hold locks on its files.
     """
     router, root = session.client, await checks.root_at(session, path)
-    await shards.must_have_level(router)
     known = await checks.record_about(router, root)
     if known is not None and known.is_unfinished and known.is_decided:
         if known.shard != shard:

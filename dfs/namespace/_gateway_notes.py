@@ -1,6 +1,6 @@
 """Notes for `dfs status` that S3 gateways leave with the masters.
 
-From level 19 on they are an extended attribute of `/.dfs-s3`: a JSON array of [code, sentence].
+They are an extended attribute of `/.dfs-s3`: a JSON array of [code, sentence].
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Marks directories whose past is closed to users who may read their present files.
 
 S3 gateways set the mark, because a bucket's policy grants nothing that was deleted or replaced.
-It is an extended attribute, from level 19 on. Its value is a time in ns, as decimal digits.
+It is an extended attribute. Its value is a time in ns, as decimal digits.
 
 What was lost below the directory before that time is only for root, the directory's owner, and the
 user who has lost it. With `ALWAYS`, snapshots also show the directory as closed to all others.

@@ -1,7 +1,7 @@
 """Marks a file that was restored to another place, so that an erasure of its old path reports it.
 
-From level 19 on, the extended attribute has the number of the directory (64 bits), and 8 bytes of a
-SHA-256 of that number and the name. For earlier contents these are their file, and the empty name.
+The extended attribute has the number of the directory (64 bits), and 8 bytes of a SHA-256 of that
+number and the name. For earlier contents these are their file, and the empty name.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Junctions: the names in shard 0 that lead to volumes of other shards (S3). From level 12 on.
+"""Junctions: the names in shard 0 that lead to volumes of other shards (S3).
 
 A junction is an immutable directory with the flag `JUNCTION`, and with the volume's root in `rdev`.
 `dfs.client.router` shows that root in its place. To anybody else, listing or entering it fails with

@@ -6,13 +6,13 @@ bits.
 
     table         key                  value after the format byte
     inodes        # inode              the fields of `Inode`, fixed layout, then its two ACLs,
-                                       then its storage class in 32 bits, unless that is 0; from
-                                       level 16 on, a file with a home class has both classes
+                                       then its storage class in 32 bits, unless that is 0;
+                                       a file with a home class has both classes
     dentries      # directory, name    # inode, # cookie
     dirindex      # directory, # cookie   # inode, name     (the same entries in readdir order)
     xattrs        # inode, name        the value
     symlinks      # inode              the target
-                  # inode, "i"         from level 9 on: the identity of a file or directory, which
+                  # inode, "i"         the identity of a file or directory, which
                                        only masters use (`master.state.identities`)
     extents       # inode, # index     the fields of `Extent`, fixed layout
     contents      # inode              # checksum, the bytes of a small file

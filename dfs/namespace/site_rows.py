@@ -3,12 +3,12 @@
 A row's *position* is its inode (64 bits), the number of its table in `ROW_TABLES` (one byte), and
 the rest of its key. So all rows of an inode are together, and its own comes first. The limits of a
 directory's quota travel as a row of the table `LIMITS`, 254: the byte of the format, 1, then the
-state (8 bits), and the most files and bytes (64 bits each). From level 9 on, the days for which a
-directory keeps its trash travel in the table `TRASH_DAYS`, 253: the same byte, then 64 bits.
+state (8 bits), and the most files and bytes (64 bits each). The days for which a directory keeps
+its trash travel in the table `TRASH_DAYS`, 253: the same byte, then 64 bits.
 
 Each site has its own access times, `clones`, handles and birth time of the root. The *common* form
-of an inode has zeros there. From level 9 on, an inode that travels has its access time, but no
-comparison looks at that. All functions are pure.
+of an inode has zeros there. An inode that travels has its access time, but no comparison looks at
+that. All functions are pure.
 """
 
 from __future__ import annotations

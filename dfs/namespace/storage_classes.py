@@ -1,4 +1,4 @@
-"""The storage class of an inode, from level 4 on. `dfs.messages.classes` says what a class is.
+"""The storage class of an inode. `dfs.messages.classes` says what a class is.
 
 Inodes and chunks have the number of their class. Its high bits say which key encrypts the class's
 data, 0 for none, so the rules here need no table of classes.
@@ -7,8 +7,8 @@ A new inode inherits the class of its directory, and keeps it when it is renamed
 moved into an encrypted directory would stay unencrypted. Such renames and links are refused with
 EXDEV, and mv(1) copies. `master.state.inode_classes` passes a class on to chunks.
 
-From level 16 on, a file that idleness has moved has a *home class*, to which it may return. It
-loses that when somebody gives it a class, or a name in a directory with a key that the home lacks.
+A file that idleness has moved has a *home class*, to which it may return. It loses that when
+somebody gives it a class, or a name in a directory with a key that the home lacks.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ takes longer. It is a sequence of records; integers are big-endian:
 
 Once a record is synced, an *end mark* is written behind it: a record without a body, with the magic
 "dfsE" and the next number. It is not synced, and the next record overwrites it. Releases before
-0.4.0 write none, and take one for the end of the log.
+0.4.0 wrote none.
 
 The file names the epoch of its last checkpoint in one of its tables, under "ahead" (#). After a
 stop, the records of the next epoch are applied, up to the first that does not match. That one may

@@ -28,7 +28,7 @@ REMOVALS_MAX = 20_000  # ids in one request
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Time = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 Text = Annotated[str, Meta(max_length=100)]
-CursorText = Annotated[str, Meta(max_length=2000)]  # clients before 0.13.0 take 100
+CursorText = Annotated[str, Meta(max_length=2000)]
 Few = Meta(max_length=ITEMS_MAX)
 Version = tuple[Number, Number]  # a file's id and data version, which identify its bytes
 Range = tuple[Number, Number]  # offset and length
@@ -86,7 +86,7 @@ class GetChanges(Struct):
     """`changes`: what has changed after the cursor. Without one, the answer says where to begin.
 
     `repairs` is from the last answer. If fsck has changed files since, that is `other_history`.
-    `away` has the volumes that the client last saw with `is_away`. Clients before 0.13.0 lack it.
+    `away` has the volumes that the client last saw with `is_away`.
     """
 
     top: Number
@@ -148,7 +148,7 @@ class Listing(Struct):
 class GetVersions(Struct):
     """`versions`: for each folder and name, the ids that its file had before it was saved.
 
-    They come from the trash, and so may be incomplete. Gateways before 0.10.0 lack this call.
+    They come from the trash, and so may be incomplete.
     """
 
     top: Number
@@ -158,7 +158,7 @@ class GetVersions(Struct):
 class Pin(Struct):
     """`pin`: the identities of files or folders, which get one if they have none; 0 if they cannot.
 
-    Only the id of each version counts. Gateways before 0.10.0 lack this call, and `holders`.
+    Only the id of each version counts.
     """
 
     top: Number
@@ -266,7 +266,6 @@ class Save(Struct, tag="save"):
 
     A new file may be a `copy_of` another name in the folder. Or it `revives` a file that was
     removed from its name, and gets that one's links. It keeps the encrypted class of either.
-    Gateways before 0.10.0 ignore both.
     """
 
     folder: Number
@@ -310,7 +309,7 @@ class MakeFolder(Struct, tag="mkdir"):
     """Make a folder with a free name.
 
     `renews`: the id of the folder that has the name. It stays, but loses its shares, links and
-    comments, since the device has put another in its place. Older gateways answer `exists`.
+    comments, since the device has put another in its place.
     """
 
     folder: Number
@@ -330,7 +329,7 @@ class Remove(Struct, tag="remove"):
     """Remove that version of a file, or the empty folder with that id.
 
     `with_folder`: its folder is removed next, and the trash shall restore both together.
-    `moved_to`: the device has uploaded it there. Gateways before 0.14.0 ignore that.
+    `moved_to`: the device has uploaded it there.
     """
 
     folder: Number
@@ -366,8 +365,7 @@ class Result(Struct):
 class Open(Struct):
     """`open`: give the caller's private file or folder the permissions of a new one.
 
-    Without `for_others` only its group gains. Only the id of the version counts. Gateways before
-    0.10.0 lack this call.
+    Without `for_others` only its group gains. Only the id of the version counts.
     """
 
     top: Number
@@ -378,7 +376,7 @@ class Open(Struct):
 class Removals(Struct):
     """`confirm`: the user has confirmed the removal of these files, in any folder.
 
-    `confirmed` answers those of the ids for which that is so. Gateways before 0.13.0 lack both.
+    `confirmed` answers those of the ids for which that is so.
     """
 
     ids: Annotated[list[Number], Meta(max_length=REMOVALS_MAX)]

@@ -22,8 +22,6 @@ from dfs.files.user_files import Files
 from dfs.messages.audit import AuditSettings, GetAudit
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import MakeDirectory, MakeLink, RemoveDirectory, Rename, SetAttributes
-from dfs.upgrade.levels import OFFICE
-from master import upgrade
 from master.history import audit as service
 from master.state import audit as queue
 from tests.client.scene import Scene, play
@@ -208,21 +206,6 @@ def test_no_text_becomes_a_formula_or_another_row() -> None:
     [row] = csv.reader(reading.as_csv(record, "+user").splitlines())
     assert not any(cell.lstrip()[:1] in ("=", "+", "-", "@", "\t") for cell in row if cell != "-1")
     assert (len(row), row[8]) == (9, "'-1")
-
-
-def test_below_the_level_there_is_no_trail_and_search_walks(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(upgrade, "HIGHEST", OFFICE - 1)
-
-    async def work(site: Site) -> None:
-        with pytest.raises(Failure, match=r"0\.9\.0"):
-            await turn_on(site.mount)
-        ann, file = await site.user(ANN), await site.put(ANN, "/ann/walrus", b"text")
-        assert len((await ann.good("GET", "search?q=walrus"))["files"]) == 1
-        await ann.good("DELETE", f"files/{file}")
-        answer = await ann.ask("DELETE", "trash")
-        assert (answer.status, b"0.9.0" in answer.data) == (409, True)
-
-    on_site(tmp_path, work)
 
 
 def test_neither_hidden_links_nor_depth_hide_a_change(tmp_path: Path) -> None:

@@ -1,10 +1,10 @@
 """A leader of four chunkservers that does what operators say, over the real RPC; a process.
 
-    python -m tests.cli.fake_leader DIRECTORY KNOWS CHUNKS_PER_LOOK
+    python -m tests.cli.fake_leader DIRECTORY CHUNKS_PER_LOOK
 
-Writes DIRECTORY/client.toml and prints a line when it answers. With KNOWS "old" it is of a version
-that knows nothing of repair. Draining moves CHUNKS_PER_LOOK chunks each time somebody looks, so a
-drain is over when it was looked at often enough, whatever the clock says; with 0 it is stuck.
+Writes DIRECTORY/client.toml and prints a line when it answers. Draining moves CHUNKS_PER_LOOK
+chunks each time somebody looks, so a drain is over when it was looked at often enough, whatever the
+clock says; with 0 it is stuck.
 
 Who looks first at a disk that is drained finds it unseen, as if its server were just away.
 
@@ -48,6 +48,7 @@ from dfs.messages.metadata import (
 )
 from dfs.rpc import Endpoint, Handlers, Identity, Request, serve
 from dfs.runtime.real import RealEnv
+from dfs.upgrade.levels import HIGHEST
 
 DEAD_FOR_S = {3: 90.0, 4: 900.0}
 GIB = 1 << 30
@@ -64,19 +65,16 @@ class FakeLeader:
         self._until_s: dict[int, float] = {}
         self._unseen: list[tuple[int, str]] = []  # disks
 
-    def handlers(self, *, old: bool) -> Handlers:
+    def handlers(self) -> Handlers:
         answers: dict[type, Callable[[Any], Any]] = {
             OpenSession: lambda _: SessionOpened(1, 30.0, 1, "fake"),
-            RegisterOpens: lambda _: Registered(True, False, 5.0),
+            RegisterOpens: lambda _: Registered(True, False, 5.0, level=HIGHEST),
             CloseSession: lambda _: Done(),
             GetClusterStatus: lambda _: self._status(),
+            GetRepairStatus: lambda _: self._repair(),
+            SetServerMode: self._set_mode,
+            RemoveServer: self._remove,
         }
-        if not old:
-            answers |= {
-                GetRepairStatus: lambda _: self._repair(),
-                SetServerMode: self._set_mode,
-                RemoveServer: self._remove,
-            }
 
         def handler(answer: Callable[[Any], Any]) -> Callable[[Request], Any]:
             return lambda request: answer(request.message)
@@ -142,11 +140,11 @@ class FakeLeader:
         return Done()
 
 
-async def main(directory: Path, *, old: bool, per_look: int) -> None:
+async def main(directory: Path, *, per_look: int) -> None:
     key_file = directory / "key"
     key_file.write_text("the key of a cluster that is made up\n")
     endpoint = Endpoint(RealEnv("fake"), load_key(str(key_file)), Identity("master", 1, ""), Rpc())
-    handlers = FakeLeader(per_look).handlers(old=old)
+    handlers = FakeLeader(per_look).handlers()
     async with trio.open_nursery() as nursery:
         address = await nursery.start(serve, endpoint, "127.0.0.1:0", handlers)
         config = f'cluster = "fake"\nkey_file = "key"\nmasters = ["{address}"]\n'
@@ -155,4 +153,4 @@ async def main(directory: Path, *, old: bool, per_look: int) -> None:
 
 
 if __name__ == "__main__":
-    trio.run(lambda: main(Path(sys.argv[1]), old=sys.argv[2] == "old", per_look=int(sys.argv[3])))
+    trio.run(lambda: main(Path(sys.argv[1]), per_look=int(sys.argv[2])))

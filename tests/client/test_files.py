@@ -85,22 +85,18 @@ def test_a_file_over_chunk_borders(tmp_path: Path) -> None:
     play(tmp_path, scene)
 
 
-@pytest.mark.parametrize(("level", "messages"), [(1, 8), (2, 1)])
-def test_scattered_writes_travel_together_once_all_servers_know_how(
-    tmp_path: Path, level: int, messages: int
-) -> None:
+def test_scattered_writes_travel_together(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.mount() as client:
             file, data = await create(client), bytearray(pattern(8 * BLOCK_BYTES))
             await file.write(0, bytes(data))
             await file.sync()
-            client.shared.sessions.level = level
             asked = s.doors.count(WriteChunk)
             for at in range(1000, len(data), BLOCK_BYTES):
                 await file.write(at, b"new")
                 data[at : at + 3] = b"new"
             await file.sync()
-            assert s.doors.count(WriteChunk) - asked == messages * len(s.servers)
+            assert s.doors.count(WriteChunk) - asked == len(s.servers)
             assert s.stored(synced=True) == [data]
             await file.close()
 

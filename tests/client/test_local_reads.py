@@ -13,7 +13,7 @@ import trio
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, classes, open_client
 from dfs.client.chunks import local_reads
-from dfs.client.chunks.local_reads import FROM_LEVEL, READS_BEFORE
+from dfs.client.chunks.local_reads import READS_BEFORE
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import FindReplica, LoadBlocks, ReadChunk
@@ -68,7 +68,6 @@ def on_this_machine(directory: Path, work: Callable[[Site], Awaitable[None]]) ->
             await cluster.start()
             config = replace(cluster.client_config(), limits=UNCACHED)
             async with open_client(RealEnv("client"), config, "client") as client:
-                client.shared.sessions.level = FROM_LEVEL  # as after some signs of life
                 file = await create(client)
                 await file.write(0, DATA)
                 await file.sync()
@@ -183,12 +182,10 @@ def test_servers_of_other_machines_are_asked_once_where_their_files_are(tmp_path
             await file.write(0, DATA)
             await file.sync()
             servers = len(await s.chain(client, file))
-            for level, asked in ((FROM_LEVEL - 1, 0), (FROM_LEVEL, servers)):
-                client.shared.sessions.level = level
-                for _ in range(4 * READS_BEFORE):
-                    assert await file.read(100_000, 4096) == DATA[100_000:104_096]
-                assert s.doors.count(FindReplica) == asked
-            assert s.doors.count(ReadChunk) == 8 * READS_BEFORE
+            for _ in range(4 * READS_BEFORE):
+                assert await file.read(100_000, 4096) == DATA[100_000:104_096]
+            assert s.doors.count(FindReplica) == servers
+            assert s.doors.count(ReadChunk) == 4 * READS_BEFORE
             await file.close()
 
     play(tmp_path, main)

@@ -139,18 +139,6 @@ def test_links_lead_to_the_same_path_and_a_real_name_wins(tmp_path: Path) -> Non
     with_snapshot(tmp_path, check)
 
 
-@pytest.mark.usefixtures("from_level_0")
-def test_the_name_does_not_exist_before_the_level_has_risen(tmp_path: Path) -> None:
-    async def main(s: Scene) -> None:
-        async with s.command() as client:
-            assert client.shared.sessions.level < catalog.LEVEL
-            assert await error_of(find(client, b"/.snapshots")) == errno.ENOENT
-            await s.clock.sleep(3.0)
-            assert await names(client, b"/.snapshots") == []
-
-    play(tmp_path, main)
-
-
 def test_nobody_changes_or_owns_a_snapshot(tmp_path: Path) -> None:
     async def check(s: Scene, mount: Client, command: Client) -> None:
         top = (await find(mount, b"/.snapshots/one")).inode

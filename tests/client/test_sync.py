@@ -104,8 +104,10 @@ def test_fsync_covers_what_was_written_elsewhere_between_two_looks(tmp_path: Pat
     play(tmp_path, scene, knobs=CHUNKS)
 
 
-@pytest.mark.usefixtures("from_level_0")
-def test_fsync_asks_masters_and_replicas_at_once_unless_the_file_grows(tmp_path: Path) -> None:
+def test_fsync_asks_masters_and_replicas_at_once_unless_the_file_grows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dfs.client.file.deferred_size.OFTEN_S", 0.0)
     data = pattern(100 * KIB)
 
     async def scene(s: Scene) -> None:

@@ -12,8 +12,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import SyncChunk, WriteChunk
 from dfs.messages.common import ROOT
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
-from dfs.upgrade.levels import SPEED
-from master import upgrade
 from tests.client.scene import Scene, play
 from tests.client.small_files import TAR_RECORD_BYTES, check, unpack
 from tests.conftest import ExpectedLogs
@@ -128,14 +126,4 @@ def test_a_late_or_malformed_batch_changes_nothing(tmp_path: Path) -> None:
                 assert refusal.value.code is code
             assert s.stored() == before
 
-    play(tmp_path, scene)
-
-
-def test_older_servers_get_no_batches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scene(s: Scene) -> None:
-        async with s.mount() as client:
-            await check(s, await unpack(s, client, 3))
-        assert not s.doors.count(CreateChunks)
-
-    monkeypatch.setattr(upgrade, "HIGHEST", SPEED - 1)
     play(tmp_path, scene)

@@ -14,13 +14,10 @@ from dfs.messages.chunks import FindReplica, ListReplicas
 from dfs.messages.cluster import GetClusterStatus, ServerMode, SetServerMode
 from dfs.messages.credentials import (
     ADMISSION_S,
-    CreateCredential,
-    Credential,
     GetAdmissions,
     ListCredentials,
     RateLimits,
     Role,
-    Verifier,
 )
 from dfs.messages.locks import InheritLocks
 from dfs.messages.metadata import CloseSession, GetChunks, OpenSession, RegisterOpens
@@ -30,13 +27,11 @@ from dfs.messages.snapshots import RemoveSnapshot
 from dfs.mirror import process
 from dfs.rpc import Endpoint, auth, credential_proofs, handshake
 from dfs.rpc.admission import check_connections, limited_connections
-from dfs.upgrade.levels import OURS, TENANTS
-from master import upgrade
+from dfs.upgrade.levels import OURS
 from master.credentials.admission import MasterAdmission
 from master.state import credentials
 from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.simulation.world.network import SimStream
-from tests.support.scenarios import simulate
 from tests.support.sim_credentials import limited_client, limited_config
 from tests.support.sim_snapshots import take
 
@@ -173,18 +168,6 @@ def test_a_new_connection_does_not_begin_on_a_lease_that_is_about_to_end(tmp_pat
             assert (await send(server, GetScrubStatus())).server == 1
 
     play(tmp_path, scenario)
-
-
-def test_there_are_no_credentials_below_their_level(tmp_path, monkeypatch):
-    monkeypatch.setattr(upgrade, "HIGHEST", TENANTS - 1)
-
-    async def scenario(cluster):
-        async with cluster.client() as admin:
-            await cluster.world.clock.sleep(3)
-            create = CreateCredential(Credential("watch", 1, Role.MONITOR), Verifier())
-            await refusal(admin.cluster_call(create), "until all servers run dfs 0.12.0")
-
-    simulate(tmp_path, scenario, masters=1)
 
 
 def test_a_process_keeps_its_credential_and_refuses_a_damaged_one(tmp_path, expected_logs):

@@ -10,7 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.client import Client, snapshots
+from dfs.client import Client
 from dfs.config import MasterLimits
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.saving import Destination
@@ -21,8 +21,6 @@ from dfs.messages.operations import SetAttributes, SetQuota, SetXattr
 from dfs.namespace import acls
 from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
-from dfs.upgrade.levels import SYNC
-from master import upgrade
 from tests.drive.calls import post, stamp
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.simulation.taps import Taps
@@ -153,19 +151,6 @@ def test_a_shares_receiver_cannot_shed_an_inherited_acl(tmp_path) -> None:
         public = replace(save(top, b"f"), permissions=(0o644, ANN.gid))
         assert await errors(await site.user(BOB), top, public) == [""]
         assert (await site.mount.lookup(top, b"f")).mode & 0o777 == 0o600
-
-    on_site(tmp_path, work)
-
-
-def test_nothing_is_synced_below_the_level(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(upgrade, "HIGHEST", SYNC - 1)
-
-    async def work(site: Site) -> None:
-        top = int(await site.folder(ANN, "/ann/a"))
-        answer = await post(await site.user(ANN), "changes", messages.GetChanges(top, stamp()))
-        assert (answer.status, b"0.6.0" in answer.data) == (409, True)
-        await site.mount.cluster_call(GetChanges())
-        assert (await snapshots.create(site.mount, b"s", print)).snapshot.cursor is None
 
     on_site(tmp_path, work)
 

@@ -184,7 +184,7 @@ def test_an_idle_device_asks_again_only_when_the_stream_is_over(tmp_path, monkey
 
 @short_periods
 @on_drives
-async def test_a_device_waits_at_an_older_gateway_and_watches_once_that_is_upgraded(drives):
+async def test_a_device_waits_while_watching_fails_and_watches_again_later(drives):
     device = await drives.device()
     device.link.has_watch = False
     await started(drives, device)

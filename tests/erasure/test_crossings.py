@@ -15,20 +15,16 @@ from dfs.errors import Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import Role
-from dfs.messages.erasure import LEVEL, GetErasure, Outcome, Person, Place, PlanErasure, Reason
+from dfs.messages.erasure import GetErasure, Outcome, Person, Place, PlanErasure, Reason
 from dfs.messages.operations import MakeSymlink, QuotaState, SetQuota, SetXattr
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.records import key
 from dfs.namespace.tables import INODES
-from dfs.upgrade.levels import WEBDAV_NOTES
-from master import upgrade
 from master.erasure import removal, selection, service
 from master.state import name_index, quota_use, trash
 from master.state.erasure import records
-from tests.erasure.rig import LARGE, SLOW, Site, marked, play
-from tests.simulation.cluster import SimCluster
+from tests.erasure.rig import LARGE, Site, marked, play
 from tests.simulation.taps import Taps
-from tests.simulation.world.world import World
 from tests.support import audit_trail, sim_bucket, sim_credentials
 from tests.support.sim_packs import Packs
 
@@ -309,10 +305,8 @@ async def test_a_bucket_that_refuses_deletions_is_pending(s: Site):
     assert await s.read(b"/other") == marked(b"other", 2)
 
 
-def test_webdavs_note_in_an_immutable_folder_goes_once_the_level_allows_it(
-    tmp_path, expected_logs, monkeypatch
-):
-    async def upgrade_during_erasure(s: Site) -> None:
+def test_webdavs_note_in_an_immutable_folder_goes(tmp_path):
+    async def scenario(s: Site) -> None:
         await s.mkdir(b"/inbox")
         note = msgspec.json.encode([[1000, SECRET, await s.write(b"/file"), 0, None]])
         inbox = await s.inode(b"/inbox")
@@ -320,36 +314,9 @@ def test_webdavs_note_in_an_immutable_folder_goes_once_the_level_allows_it(
         await s.change(b"/inbox", flags=IMMUTABLE)
         await s.snapshot(b"one")
         await s.begin(b"/file")
-        await s.clock.sleep(5)
-        assert "immutable" in (await s.pending())[Place.FILES]
-        assert s.found(note)
-        monkeypatch.setattr(upgrade, "HIGHEST", WEBDAV_NOTES)
-        await s.cluster.stop(leader := s.cluster.leader())
-        s.world.restart(leader)
         await s.finish()
         assert not s.found(note)
         assert not await s.client.list_xattrs(inbox, ROOT)
         assert (await s.client.attributes(inbox)).flags & IMMUTABLE
 
-    expected_logs("")
-    monkeypatch.setattr(upgrade, "HIGHEST", WEBDAV_NOTES - 1)
-    play(tmp_path, upgrade_during_erasure, masters=3)
-
-
-def test_there_is_no_erasure_before_its_level(tmp_path):
-    world = World(1)
-
-    async def main() -> None:
-        cluster = SimCluster(world, tmp_path, masters=1, knobs=SLOW)
-        with Taps() as taps:
-            taps.replace(upgrade, "HIGHEST", LEVEL - 1)
-            await cluster.start()
-            await cluster.until_leader()
-            async with cluster.client() as client:
-                await world.clock.sleep(10)
-                assert client.shared.sessions.level < LEVEL
-                asked = PlanErasure((b"/file",))
-                for work in (erasure.plan(client, asked), client.cluster_call(asked)):
-                    assert "until all nodes run dfs 0.13.0" in (await refused(work)).message
-
-    world.run(main)
+    play(tmp_path, scenario)

@@ -237,14 +237,13 @@ def test_signed_urls_forms_and_a_singly_encrypted_file(site):
 
 
 @contextmanager
-def gateway_of(site: Site, source):
+def gateway_of(site: Site):
     """Another gateway; yields its address and that of its metrics."""
     ports = free_port(), free_port()
     address, metrics = (f"127.0.0.1:{port}" for port in ports)
     command = [sys.executable, "-m", "dfs.cli.main", "s3", "run", "--listen", address]
     command += ["--metrics-listen", metrics, "--config", site.local.root / "client.toml"]
-    environment = {**os.environ, "PYTHONPATH": str(source)} if source else None
-    process = subprocess.Popen(command, cwd=source, env=environment, stderr=subprocess.DEVNULL)
+    process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
         until(lambda: listens(ports[0]))
         yield address, metrics
@@ -256,7 +255,7 @@ def gateway_of(site: Site, source):
 
 
 def test_what_an_earlier_release_has_encrypted_stays_readable(site, tmp_path):
-    old = site.local.source = source_of(EARLIER, tmp_path / "earlier")
+    site.local.source = source_of(EARLIER, tmp_path / "earlier")
     site.local.ok("up", "--masters", 1, "--s3")
     site.dfs("class", "key", "archive")
     pack(site, tmp_path)
@@ -281,8 +280,6 @@ def test_what_an_earlier_release_has_encrypted_stays_readable(site, tmp_path):
     assert all_is_readable()
     site.configure()
     add = "kms", "add", "acme", "--bucket", "invoices", *site.as_operator
-    with gateway_of(site, old):
-        assert "runs dfs 0.10.0: upgrade it first" in site.attempt(*add).stderr
     until(lambda: site.attempt(*add).returncode == 0)
     site.dfs("class", "key", "archive", "--kms", "packs", *site.as_operator)
     site.restart_servers()
@@ -291,12 +288,6 @@ def test_what_an_earlier_release_has_encrypted_stays_readable(site, tmp_path):
 
     assert data_key_of(s3.head_object(**BUCKET, Key="named")) is None
     assert data_key_of(s3.copy_object(**BUCKET, Key="named", CopySource="invoices/named", **ACME))
-    with gateway_of(site, old) as (address, _):
-        earlier = site.s3(address)
-        with pytest.raises(ClientError, match="InternalError"):
-            read(earlier, "named")
-        tags = {"TagSet": [{"Key": "changed", "Value": "by an older gateway"}]}
-        earlier.put_object_tagging(**BUCKET, Key="named", Tagging=tags)
     assert get("named") == DATA
-    with gateway_of(site, None) as (_, metrics):
+    with gateway_of(site) as (_, metrics):
         until(lambda: 'dfs_kms_keys{state="current"} 1.0' in asked(metrics, "/metrics")[1])

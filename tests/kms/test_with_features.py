@@ -25,7 +25,6 @@ from dfs.messages.credentials import Role
 from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import Demote, Depth, PauseMirror, Promote, Verify
 from dfs.mirror import chunks, reading
-from dfs.upgrade.levels import KMS, Release
 from tests.gateway.s3.inside import SECRET, access_key
 from tests.gateway.s3.requests import HOST
 from tests.gateway.s3.simulated import VERSIONED
@@ -181,7 +180,7 @@ def test_a_gateway_without_settings_says_so_and_an_idle_one_asks_nobody(tmp_path
     play(tmp_path, scene)
 
 
-def test_mistakes_and_older_releases_keep_an_id_from_being_added(tmp_path):
+def test_mistakes_keep_an_id_from_being_added(tmp_path):
     async def scene(r: Rig) -> None:
         async def refused(why: str, *arguments: str, **options: str) -> None:
             with pytest.raises(Failure, match=why):
@@ -193,15 +192,6 @@ def test_mistakes_and_older_releases_keep_an_id_from_being_added(tmp_path):
         await refused("cannot be a key id", "a b")
         await refused("cannot be the name of a transit key", "alias/new")
         await refused("has the transit key acme", "acme", "other", transit_key="packs")
-        async with r.cluster.client("S3 gateway, pid 1") as old:
-            await r.clock.sleep(2)
-            known = r.cluster.leadership().sessions.find(old.shared.sessions.id)
-            known.release = Release("0.12.0", KMS - 1)
-            await refused("pid 1 runs dfs 0.12.0: upgrade it first", "packs")
-        async with r.transit() as transit:
-            r.client.shared.sessions.level = KMS - 1
-            with pytest.raises(Failure, match="when all servers run"):
-                await r.ids.create(transit, "packs", "packs", ["bucket"])
         assert [(one.id, one.buckets) for one in (await r.ids.ids.all()).values()] == [
             ("acme", ("bucket",))
         ]

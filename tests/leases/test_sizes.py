@@ -12,7 +12,6 @@ from dfs.client import Client, OpenFile, open_client
 from dfs.client.rows.dependent_caches import NoCaches
 from dfs.client.trash import TrashCan
 from dfs.messages.common import ROOT
-from dfs.messages.metadata import Registered
 from dfs.messages.operations import SetAttributes
 from dfs.messages.sizes import NewSize
 from master.leases.sizes import SizeRelay
@@ -243,20 +242,4 @@ def test_a_silent_follower_is_waited_for_once_and_told_to_doubt(
         await at.file.append(b"more")
         assert at.sizes[-1] == (32, False)
 
-    play(tmp_path, story)
-
-
-def test_nothing_is_announced_to_a_leader_that_does_not_know_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def of_an_older_leader(**fields: object) -> Registered:
-        names = Registered.__struct_fields__
-        return Registered(*(fields[name] for name in names[: names.index("passes_sizes")]))
-
-    async def story(at: Scene) -> None:
-        await opened(at.follower, b"f")
-        await at.file.append(b"more")
-        assert at.announcements == 0
-
-    monkeypatch.setattr("master.clients.requests.Registered", of_an_older_leader)
     play(tmp_path, story)

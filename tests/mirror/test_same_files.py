@@ -21,7 +21,7 @@ from dfs.messages.classes import NEVER, Returns, StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Depth, PauseMirror, Promote, Verify
 from dfs.messages.trash import SetKeep
-from dfs.mirror import chunks, pulling
+from dfs.mirror import chunks
 from dfs.namespace import flags
 from dfs.namespace.queries import find_inode
 from master.leases.sessions import LiveSessions
@@ -156,17 +156,6 @@ async def test_a_copied_class_follows_until_an_operator_defines_it(sites: Sites)
     assert class_of(sites.b, file).after_s == 60
     with pytest.raises(Failure, match="exists already"):
         await define(sites.b, "archive", after_s=61)
-
-
-@on_two_sites
-async def test_an_upgraded_mirror_gives_files_the_classes_that_it_lacked(sites: Sites) -> None:
-    file = await file_of_class(sites.a, b"f", await define(sites.a, "archive"))
-    with Taps() as before_the_level:
-        before_the_level.replace(pulling, "IDENTITY", pulling.IDENTITY + 100)
-        await mirrored(sites)
-    assert class_of(sites.b, file).name == "standard"
-    await switch_over(sites, sites.a, sites.b)
-    assert class_of(sites.b, file).name == "archive"
 
 
 @on_two_sites

@@ -18,8 +18,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import ALL_LISTED, MakeDirectory, RemoveDirectory
 from dfs.messages.snapshots import ListSnapshots, Schedule, SetSchedule
 from master.state import clock_jumps
-from master.state.level import level_of
-from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
 from tests.mistakes.site import DAY_S, YEAR_S, Site, at_site
 
@@ -200,27 +198,3 @@ def test_an_idle_cluster_makes_no_leap(tmp_path: Path, monkeypatch: pytest.Monke
         assert clock_jumps.doubted(site.leading().tables, clock_ns(site), DAY_S) == (0, 0)
 
     at_site(tmp_path, scenario, masters=1, chunkservers=0)
-
-
-@pytest.mark.usefixtures("from_level_0")
-def test_a_leap_just_before_the_level_rises_is_undone_too(tmp_path: Path) -> None:
-    async def scenario(site: Site) -> None:
-        await new_directory_is_off_s(site, b"first")
-        await site.set_clocks(YEAR_S)
-        await new_directory_is_off_s(site, b"ahead")
-        tables = site.leading().tables
-        assert (level_of(tables), tables.get(SETTINGS, clock_jumps.KEY)) == (0, None)
-        await site.wait(4)
-        await site.set_clocks(-YEAR_S)
-        assert await new_directory_is_off_s(site, b"back") < 2
-
-    at_site(tmp_path, scenario, masters=1, is_new=True)
-
-
-@pytest.mark.usefixtures("from_level_0")
-def test_the_time_is_not_set_back_while_an_older_master_could_not_follow(tmp_path: Path) -> None:
-    async def scenario(site: Site) -> None:
-        with pytest.raises(Failure, match="once all servers run"):
-            await site.call(ResetTime())
-
-    at_site(tmp_path, scenario, masters=1, is_new=True)

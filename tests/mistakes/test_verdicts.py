@@ -568,10 +568,10 @@ def test_a_copied_id_is_not_taken_for_a_missing_disk(
     at_site(tmp_path, scenario, masters=1)
 
 
-@pytest.mark.usefixtures("from_level_0")
 def test_a_new_cluster_that_lacks_a_master_reports_no_upgrade(
-    tmp_path: Path, expected_logs: ExpectedLogs
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("master.upgrade._is_empty", lambda tables: False)  # it begins at the floor
     expected_logs("")
 
     async def scenario(site: Site) -> None:

@@ -11,7 +11,7 @@ from tests.packaging import machines
 from tests.support.packages import ROOT, is_possible
 from tests.whole.earlier import source_of
 
-EARLIER = "3aaf5fb"  # 0.2.0
+EARLIER = "d6973cec"  # 0.20.0
 
 pytestmark = [
     pytest.mark.long(needs="containers with systemd"),

@@ -287,7 +287,7 @@ LIMITS_S: dict[Callable[[Year], None], float] = {
 
 def begin(on: dict[int, Machine], earlier: str) -> Year:
     machines.give(on.values(), Path(earlier))
-    install(on, before="dfs volume create")  # the earlier release has no credentials
+    install(on, before="dfs volume create")  # the year needs no credentials
     for number in (5, 6):
         prepare(on, number)
         mount(on[number])

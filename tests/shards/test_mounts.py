@@ -165,23 +165,21 @@ class Users:
 @pytest.mark.long(
     covered_by=("test_commands.py", "test_moves_and_gateways.py", "whole/test_upgrade.py")
 )
-def test_a_running_cluster_of_0_9_0_upgrades_and_moves_a_volume_to_a_second_shard(
+def test_a_running_cluster_of_the_previous_release_upgrades_and_moves_a_volume_to_a_second_shard(
     cluster: Sharded, tmp_path: Path
 ):
-    earlier, source = source_of("2d3aa8b7", tmp_path / "earlier"), make_tree(tmp_path / "source")
+    earlier, source = source_of("d6973cec", tmp_path / "earlier"), make_tree(tmp_path / "source")
     expected, cluster.source = cluster.sh(LISTING, source), earlier
     users = Users(cluster, cluster.ok("up", "--mount", cluster.mount, "--web", "--s3"))
     cluster.sh(f"rsync -a {source}/ old && rsync -a old/ home/ann/tree")
-    cluster.until(lambda: cluster.attempt("snapshot", "create", "of-0.9.0").returncode == 0)
+    cluster.until(lambda: cluster.attempt("snapshot", "create", "of-earlier").returncode == 0)
     for role, id in itertools.product(("chunkserver", "master"), (1, 2, 3)):
         cluster.replace(role, id, None)
         cluster.sh(f"echo {role} {id} >>log && sync log")
     for gateway in ("s3", "web", "search"):
         cluster.replace(gateway, 1, None)
-    refused = cluster("up", "--shards", 2)  # the mount is still old
-    assert (refused.returncode, "0.13.0 or newer" in refused.stderr) == (2, True), refused.stderr
     cluster.stop("mount", 1)
-    cluster.until(lambda: cluster("up").returncode == 0)
+    cluster.until(lambda: cluster("up", "--shards", 2).returncode == 0)
     cluster.run("volume", "create", "/new", "--shard", 1)
     cluster.sh("mv old new/")
     users.check(b"before the move")
@@ -210,7 +208,7 @@ def test_a_running_cluster_of_0_9_0_upgrades_and_moves_a_volume_to_a_second_shar
     for tree in (
         "new/old",
         "home/ann/tree",
-        ".snapshots/of-0.9.0/home/ann/tree",
+        ".snapshots/of-earlier/home/ann/tree",
         ".snapshots/of-both/new/old",
     ):
         assert cluster.sh(LISTING, cluster.mount / tree) == expected
@@ -218,5 +216,3 @@ def test_a_running_cluster_of_0_9_0_upgrades_and_moves_a_volume_to_a_second_shar
     assert [one["shard"] for one in cluster.json("shard", "list")] == [0, 1]
     cluster.until(lambda: cluster.attempt("status", "--check").returncode == 0)
     cluster.run("fsck")
-    cluster.source = earlier
-    assert "0.13.0" in cluster.refusal("ls", "/new")

@@ -21,8 +21,6 @@ from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import Create, SetAttributes
 from dfs.messages.snapshots import Snapshot
 from dfs.runtime import Env
-from dfs.upgrade.levels import FAN_OUT
-from master import upgrade
 from master.history.snapshots.taking import AT_REST_S
 from master.state import queries
 from tests.client.doors import Doors
@@ -159,11 +157,6 @@ def test_only_small_writes_fan_out(tmp_path: Path) -> None:
 
 def test_a_client_that_may_give_up_takes_the_chain(tmp_path: Path) -> None:
     play(tmp_path, Database.check, hard=False, fans_out=False)
-
-
-def test_nothing_fans_out_below_the_level(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upgrade, "HIGHEST", FAN_OUT - 1)
-    play(tmp_path, Database.check, fans_out=False)
 
 
 def test_a_client_that_reaches_only_the_primary_takes_the_chain(tmp_path: Path) -> None:

@@ -28,8 +28,6 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, SetQuota
 from dfs.namespace import queries
 from dfs.runtime import Env
-from dfs.upgrade.levels import FIRST_WRITES
-from master import upgrade
 from tests.client.doors import CHANGES
 from tests.client.scene import Scene, create, damage, play
 from tests.conftest import ExpectedLogs
@@ -181,25 +179,6 @@ def test_a_server_that_is_silent_to_a_copy_is_left_out_of_the_next(tmp_path: Pat
         doors.stuck.clear()
         await old.check()
 
-    with_old_file(tmp_path, body)
-
-
-def test_below_its_level_a_copy_commits_no_write(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(upgrade, "HIGHEST", FIRST_WRITES - 1)
-    change = ChunkLocations.change
-
-    async def with_a_write(self: ChunkLocations, operation: ReplaceChunk, session: Any) -> None:
-        assert operation.caller is None
-        await change(self, replace(operation, caller=ROOT, end_bytes=99 * B), session)
-
-    async def body(old: Old) -> None:
-        await old.write(len(OLD))
-        assert old.requests()[SyncChunk] == 3
-        await old.check()
-
-    monkeypatch.setattr(ChunkLocations, "change", with_a_write)
     with_old_file(tmp_path, body)
 
 

@@ -16,8 +16,6 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.upgrade.levels import FRAMES
-from master import upgrade
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.simulation.taps import Taps
 from tests.support.sim_packs import Packs, simulate
@@ -79,30 +77,24 @@ async def digests_of(p: Packs, name: bytes) -> set[int]:
     return found
 
 
-def test_frames_begin_at_their_level_beside_older_packs(tmp_path, expected_logs):
+def test_frames_are_shared_and_rewritten_with_their_pack(tmp_path, expected_logs):
     async def scenario(p: Packs) -> None:
         await p.write(b"old", sample(1))
         await p.apply()
-        assert await digests_of(p, b"old") == {SHA256}
         old_bytes = p.on_disks(of_packs=True)
 
-        taps.replace(upgrade, "HIGHEST", FRAMES)
-        await p.cluster.leadership().upgrade.run()
         await p.write(b"mixed", sample(1) + sample(2))
         await p.apply()
-        assert await digests_of(p, b"mixed") == {SHA256, XXH3}
+        assert await digests_of(p, b"mixed") == {XXH3}
         assert p.on_disks(of_packs=True) < 2.5 * old_bytes
 
         await p.change(k=2, m=2)
         await p.compact()
         assert all(pack.body.m for pack in p.packs())
         await p.check()
-        assert await digests_of(p, b"old") == {SHA256}, "rewriting must not change an item"
-        assert await digests_of(p, b"mixed") == {SHA256, XXH3}
+        assert await digests_of(p, b"mixed") == {XXH3}
 
-    with Taps() as taps:
-        taps.replace(upgrade, "HIGHEST", FRAMES - 1)
-        simulate(tmp_path, 4, scenario)
+    simulate(tmp_path, 4, scenario)
 
 
 def test_encrypted_frames_are_read_from_a_bucket(tmp_path):

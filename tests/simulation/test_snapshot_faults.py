@@ -10,14 +10,11 @@ import trio
 
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, OpenFile, open_client, snapshots
-from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Submit
 from dfs.messages.snapshots import Snapshot
 from dfs.runtime import Env
-from dfs.upgrade.levels import AT_REST, OURS, UNREPORTED
-from master import upgrade
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC
@@ -135,31 +132,6 @@ def test_a_copy_keeps_its_holes_though_the_chunk_has_a_new_version(
             [copy] = (await client.chunk_map(file.inode, 0, 1)).chunks
             assert copy.blocks == chunk.blocks
             await file.close()
-
-    play(tmp_path, main)
-
-
-def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
-    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It would not forget where its chunks are, and write to them in place."""
-    expected_logs("")
-    monkeypatch.setattr(upgrade, "HIGHEST", AT_REST - 1)  # later levels refuse such a client
-
-    async def main(s: Scene) -> None:
-        monkeypatch.setattr(sessions, "OURS", UNREPORTED)
-        async with s.mount() as old:
-            await old.attributes(old.root_inode)
-            session = old.session
-            s.world.isolate("mount")
-            await s.clock.sleep(6.5)
-            monkeypatch.setattr(sessions, "OURS", OURS)
-            await take(s)
-            monkeypatch.setattr(sessions, "OURS", UNREPORTED)
-            s.world.heal()
-            await s.clock.sleep(3.0)
-            await (await written(old)).close()
-            assert old.session not in (0, session)
 
     play(tmp_path, main)
 

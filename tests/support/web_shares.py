@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
+import pytest
+
+from dfs.files.identities import IdentityFinder
+from dfs.gateway.web.shared_file_replacement import Replacements
 from dfs.http.connection import Request
 from tests.gateway.web.site import Body, User
 
@@ -11,6 +16,12 @@ LOCK = (
     b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope>'
     b"<locktype><write/></locktype></lockinfo>"
 )
+
+
+def store_no_identities(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Have shares and comments stored as releases before 0.10.0 did."""
+    monkeypatch.setattr(IdentityFinder, "assign", AsyncMock(return_value=0))
+    monkeypatch.setattr(Replacements, "_assign_identity", AsyncMock(return_value=False))
 
 
 async def share(user: User, id: str, **terms: Any) -> Any:

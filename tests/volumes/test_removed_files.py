@@ -10,8 +10,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
 from dfs.namespace.records import identity_key
 from dfs.namespace.tables import SYMLINKS
-from dfs.upgrade.levels import EVERY_DAY, TENANTS
-from master import upgrade
 from master.clients.reaper import Reaper
 from master.clients.removed_files import RemovedFiles
 from master.state import detached_files, trash
@@ -165,17 +163,3 @@ async def test_a_mass_removal_does_not_revive_tokens(rig: Rig):
     await rig.clock.sleep(SOON_S)
     for chunk in chunks:
         await assert_refused(client, chunk)
-
-
-@case(constants=((upgrade, "HIGHEST", TENANTS),))
-async def test_an_open_file_is_cloned_only_once_the_level_has_risen(rig: Rig):
-    client = await rig.honest(rig.theirs)
-    file = await client.open_file(rig.secret, ROOT, write=True)
-    await discard(rig.client, rig.theirs, b"secret")
-    await rig.clock.sleep(SOON_S)
-    assert trash.leads_to(rig.tables, rig.secret)
-    upgrade.HIGHEST = EVERY_DAY
-    await rig.cluster.leadership().upgrade.run()
-    await rig.clock.sleep(SOON_S)
-    assert not trash.leads_to(rig.tables, rig.secret)
-    await file.close()

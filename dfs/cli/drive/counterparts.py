@@ -11,7 +11,7 @@ from dfs.drive.api import nonsense
 from dfs.drive.real import encrypted
 from dfs.drive.real.machine import Limit
 from dfs.drive.real.settings import Own
-from dfs.errors import Code, Failure, ignoring, printable
+from dfs.errors import Code, Failure, printable
 from dfs.rest import RestClient
 from dfs.sync import messages
 
@@ -38,8 +38,7 @@ async def pin(rest: RestClient, own: Own, inner: bytes, id: int) -> None:
     above, _, name = inner.rpartition(b"/")
     folder, _ = await find(rest, own, above)
     asked = messages.Pin(own.read().top, [messages.File(folder, name, (id, 0))])
-    with ignoring(Code.ERRNO):  # an older gateway
-        await rest.send("POST", "/sync/pin", msgspec.msgpack.encode(asked), Limit(), Limit())
+    await rest.send("POST", "/sync/pin", msgspec.msgpack.encode(asked), Limit(), Limit())
 
 
 async def _child(rest: RestClient, top: int, folder: int, name: bytes) -> messages.Node | None:

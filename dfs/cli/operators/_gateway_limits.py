@@ -16,7 +16,6 @@ from dfs.cli import output, sizes
 from dfs.cli.numbers import Count, Seconds
 from dfs.cli.operators.accounts import managing
 from dfs.cli.target import CommandSession
-from dfs.client.snapshots import has_level
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.common import _rates
 from dfs.gateway.common._cache_limit import CacheLimits
@@ -25,7 +24,6 @@ from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import _CACHE_SETTING, Buckets
 from dfs.http._caching import CACHE_MAX_S, CACHE_MIN_S
-from dfs.upgrade.levels import GATEWAY_LIMITS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -67,11 +65,6 @@ def _given(options: dict[str, int | None]) -> dict[str, int]:
     return {name: value for name, value in options.items() if value is not None}
 
 
-async def _must_have_level(session: CommandSession) -> None:
-    if not await has_level(session.client, GATEWAY_LIMITS):
-        raise refusal("this needs dfs 0.19.0 on all masters and chunkservers; see `dfs status`")
-
-
 def _text(rates: Rates) -> str:
     words = []
     if rates.requests_per_s:
@@ -86,7 +79,6 @@ async def _change_rates(session: CommandSession, name: str, changes: dict[str, i
     old = await documents.read(name)
     if not changes:
         return old or UNLIMITED
-    await _must_have_level(session)
     if old is None and len(await documents.names()) >= _rates.STORED_MAX:
         raise refusal(f"{_rates.STORED_MAX} accounts and keys have limits already: remove some")
     new = await documents.put(name, lambda rates: replace(rates or UNLIMITED, **changes))
@@ -177,7 +169,6 @@ async def limit_link(
     if any(changes.values()):
         changes["cache_s"] = 0
     if changes:
-        await _must_have_level(session)
         await registry.shares._set_terms(link, **changes)
     terms = await registry.shares._terms_of(link)
     text = f"link {id}: downloads {terms.count_text}, {_text(terms.rates)}"
@@ -226,7 +217,6 @@ async def cache_bucket(
     try:
         bucket = await buckets.find(name)
         if time is not None:
-            await _must_have_level(session)
             limits = CacheLimits(session.env, session.client)
             old_s = bucket.settings.get(_CACHE_SETTING, 0)
             await limits.note_shortened(bucket.directory, old_s=old_s, new_s=int(time))

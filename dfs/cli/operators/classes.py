@@ -167,7 +167,7 @@ async def _define(
     caller = ROOT if owns_all else session.caller
     for shard in reversed(await session.client.clients()):
         with naming_shard(shard):
-            known = await classes.available(shard)
+            known = await classes.listed(shard)
             old = StorageClass(0, name, STANDARD_AFTER_S) if creates else named(known.classes, name)
             one = _with(old, given, known)
             made = await classes.define(shard, one, caller, creates=creates, force=force)
@@ -267,7 +267,7 @@ async def list_command(session: CommandSession, paths: tuple[str, ...], as_json:
 
 
 async def _list_paths(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
-    known = await classes.available(session.client)
+    known = await classes.listed(session.client)
     outcome, found = Outcome(), list[tuple[bytes, str, str | None]]()
     for path in await all_in_cluster(session, paths):
         with outcome.attempt():
@@ -339,7 +339,7 @@ async def set_command(
 
     What has a class with a key gets one without a key only with --force.
     """
-    known = await classes.available(session.client)
+    known = await classes.listed(session.client)
     one, outcome = named(known.classes, name), Outcome()
     home = None if return_to is None else _class_returns.home_for(one, return_to, known.classes)
     _warn_of_obstacles(known, one)
@@ -361,7 +361,6 @@ async def apply_command(session: CommandSession, path: str) -> int:
     it include what snapshots and the trash alone still hold. It fails for each file whose data
     has to stay in another class, and names the snapshots that keep encrypted files in plain text.
     """
-    await classes.available(session.client)
     top, outcome = await in_cluster(session, path, "setting"), Outcome()
     numbers = await class_trees.apply(session, top, outcome)
     known, said = await classes.summed(session.client), False
@@ -392,14 +391,14 @@ async def compact_command(session: CommandSession, name: str | None) -> None:
 
 
 async def _compact(client: Client, name: str | None, label: str) -> None:
-    known = await classes.available(client, counts=True)
+    known = await classes.listed(client, counts=True)
     chosen = known.classes if name is None else (named(known.classes, name),)
     numbers = [one.number for one in chosen]
     with class_trees.progress("compacting", "pack") as show:
         left = await classes.compact(client, numbers, show)
     if left.problem:
         raise Failure(Code.ERRNO, left.problem, errno=errno.EBUSY)
-    found = known, await classes.available(client, counts=True)
+    found = known, await classes.listed(client, counts=True)
     before, after = (sum(u.stored_bytes for u in k.uses if u.number in numbers) for k in found)
     sizes = output.human_bytes(after), output.human_bytes(before)
     output.line(f"{label}packs take {sizes[0]}, and took {sizes[1]} before; {HELD}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from dfs.admin.overview import ask, look
+from dfs.admin.overview import look
 from dfs.cli import output
 from dfs.cli.target import CommandSession, in_shard
 from dfs.errors import Code, Failure
@@ -28,8 +28,7 @@ async def reset_command(session: CommandSession, force: bool) -> None:
     that were changed meanwhile keep their times.
     """
     time = (await look(session)).status.time
-    if time is None:
-        raise Failure(Code.CONFIG, "the leader runs a release before 0.4.0: upgrade it first")
+    assert time is not None
     if time.ahead_s < 1:
         output.line("the cluster's time is not ahead of the masters' clocks")
         return
@@ -37,5 +36,5 @@ async def reset_command(session: CommandSession, force: bool) -> None:
     if abs(off_s) >= AGREE_S and not force:
         text = f"the masters' clocks differ from this machine's by {output.duration(abs(off_s))}"
         raise Failure(Code.CONFIG, f"{text}: correct them first, or say --force")
-    await ask(session, ResetTime())
+    await session.client.cluster_call(ResetTime())
     output.line(f"the cluster's time is set back by {output.duration(time.ahead_s)}")

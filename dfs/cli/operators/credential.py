@@ -17,8 +17,6 @@ from msgspec.structs import replace
 
 from dfs.admin import credentials, volumes
 from dfs.admin.formatting import table
-from dfs.admin.junctions import InShard
-from dfs.admin.overview import ask
 from dfs.cli import output, sizes
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Count
@@ -189,7 +187,7 @@ async def _create(
     client_config: str | None,
 ) -> None:
     first, *others = await credentials.shards_for(session.client, credential)
-    masters = (await ask(InShard(first, session.caller), GetMasters())).addresses
+    masters = (await first.cluster_call(GetMasters())).addresses
     about = credential.name, credential.volume, masters if first.shard else ()
     secret = credentials.new_secret(session.env.random, *about)
     with ExitStack() as undo:
@@ -200,7 +198,7 @@ async def _create(
         removal = undo.pop_all()
     request = CreateCredential(credential, credentials.verifier_of(secret), limits)
     try:
-        await ask(InShard(first, session.caller), request)
+        await first.cluster_call(request)
     except Failure as failure:
         if not failure.retryable:  # otherwise the masters may have it
             removal.close()
@@ -274,7 +272,7 @@ async def limit_command(session: CommandSession, /, name: str, **limits: int | N
     known = {one.name: one.record.limits for one in await credentials.listed(session)}
     changed = _changed(known.get(name, RateLimits()), limits)
     for shard in await credentials.in_use(session.client, name):
-        await ask(InShard(shard, session.caller), LimitCredential(name, changed))
+        await shard.cluster_call(LimitCredential(name, changed))
     output.line(f"credential {name}: {credentials.limits_text(changed)}")
 
 
@@ -316,7 +314,7 @@ async def resume(session: CommandSession, name: str) -> None:
             await shard.cluster_call(RevokeCredential(name), may_last=True)
             output.line(f"the old key of {name} is revoked: its volume left shard {shard.shard}")
         else:
-            await ask(InShard(shard, session.caller), ResumeCredential(printable(name)))
+            await shard.cluster_call(ResumeCredential(printable(name)))
             is_active = True
     if is_active:
         output.line(f"credential {name} is active")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from dfs.admin.chunkservers import disk_as_dict, disk_table, find, find_disk
-from dfs.admin.overview import ask, change, look
+from dfs.admin.overview import change, look
 from dfs.cli import output
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
@@ -80,5 +80,5 @@ async def accept_command(session: CommandSession, server: int, path: str) -> Non
     if disk.report is None or not disk.report.missing:
         output.line(f"{name} is not missing: {disk.state}")
         return
-    await ask(session, AcceptDisk(server, disk.path))
+    await session.client.cluster_call(AcceptDisk(server, disk.path))
     output.line(f"{name} is in service")

@@ -49,7 +49,7 @@ def _of_servers(servers: Sequence[Chunkserver]) -> Iterator[tuple[str, str]]:
 
 
 def _places(machine: str, disk: str, encrypted: str, swap: str) -> Iterator[tuple[str, str]]:
-    """Yield the disk, and the machine's swap space if it has any. Older processes send ""."""
+    """Yield the disk, and the machine's swap space if it has any."""
     yield disk, encrypted or "unknown"
     if swap not in ("", "none"):
         yield f"swap of {machine}", swap

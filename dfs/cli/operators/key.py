@@ -23,7 +23,7 @@ from dfs.client.masters.direct_queries import (
     endpoint_of,
 )
 from dfs.config.key_file import refuse_credential
-from dfs.errors import Code, Failure, printable
+from dfs.errors import Failure, printable
 from dfs.messages.cluster import ClusterStatus
 from dfs.rpc import Connection, Endpoint
 from dfs.rpc.key_report import GetKeys, Keys
@@ -99,9 +99,7 @@ async def _ask(endpoint: Endpoint, timeout_s: float, asked: ServerKeys) -> Serve
     try:
         return await converse(endpoint, asked.address, talk, is_master=False)
     except Failure as failure:
-        is_old = failure.code is Code.BAD_MESSAGE
-        problem = "it is of a release that knows one key only" if is_old else failure.message
-        return replace(asked, problem=problem)
+        return replace(asked, problem=failure.message)
 
 
 def _as_dict(reply: ServerKeys) -> dict[str, object]:

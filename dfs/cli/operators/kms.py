@@ -12,7 +12,6 @@ from contextlib import AbstractAsyncContextManager
 import click
 
 from dfs.admin.formatting import counted
-from dfs.admin.sessions import sessions
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import kms_status
@@ -25,7 +24,6 @@ from dfs.gateway.s3.store.cipher import NAMELESS
 from dfs.gateway.s3.store.key_ids import KeyId, KeyIds, refused
 from dfs.kms.settings import path_in
 from dfs.kms.transit import Transit, open_transit
-from dfs.upgrade.levels import KMS, LEVELS
 
 id_argument = click.argument("id_", metavar="ID")
 buckets_option = click.option(
@@ -76,7 +74,6 @@ async def add(
     for bucket in buckets:
         if await Buckets(session.env, session.client).documents.read(bucket) is None:
             raise refused(f"there is no bucket {bucket[:80]!r}: see `dfs s3 bucket list`")
-    await _must_have_no_old_gateway(session)
     if (old := await ids.find(id_)) is None:
         async with _open(session, service) as transit:
             return await ids.create(transit, id_, transit_key or id_, buckets)
@@ -84,14 +81,6 @@ async def add(
         text = f"{id_} has the transit key {old.transit_key}"
         raise refused(f"{text}: `dfs kms rewrap {id_} --transit-key NAME` changes that")
     return await ids.allow(id_, buckets)
-
-
-async def _must_have_no_old_gateway(session: CommandSession) -> None:
-    """It would accept the key id, and encrypt with the cluster's secret."""
-    older = [level.release for level in LEVELS[:KMS]]
-    for one in await sessions(session):
-        if one.client.startswith("S3 gateway") and one.version in older:
-            raise refused(f"the {one.client} runs dfs {one.version}: upgrade it first")
 
 
 async def _warn_of_defaults(session: CommandSession, changed: KeyId) -> None:

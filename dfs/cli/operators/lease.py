@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from dfs.admin.overview import ask
 from dfs.admin.sessions import sessions
 from dfs.cli import output
 from dfs.cli.operators.lease_tables import lease_report, leases_as_dict
@@ -35,7 +34,7 @@ async def list_command(session: CommandSession, limit: int, as_json: bool) -> No
 
     Where a path would take long to find there is only the inode: `find MOUNT -inum INODE` finds it.
     """
-    overview = await ask(session, GetLeases(limit))
+    overview = await session.client.cluster_call(GetLeases(limit))
     output.result(leases_as_dict(overview), lease_report(overview), as_json)
 
 
@@ -52,6 +51,6 @@ async def list_command(session: CommandSession, limit: int, as_json: bool) -> No
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
 async def locks_command(session: CommandSession, limit: int, as_json: bool) -> None:
     """Show which files programs have locked, who holds the locks and who waits for them."""
-    overview = await ask(session, GetLocks(limit))
+    overview = await session.client.cluster_call(GetLocks(limit))
     clients = {each.session: each.client for each in await sessions(session)}
     output.result(locks_as_dict(overview, clients), lock_report(overview, clients), as_json)

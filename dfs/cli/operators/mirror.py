@@ -21,7 +21,6 @@ from dfs.config import units
 from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
 from dfs.messages.mirror import (
-    TOO_EARLY,
     Demote,
     Depth,
     EndMirror,
@@ -35,7 +34,6 @@ from dfs.messages.mirror import (
 )
 from dfs.rpc.codec import Message
 from dfs.runtime.real.addresses import split_address
-from dfs.upgrade.levels import MIRROR
 
 PORT = 7010
 LOOK_S, PROGRESS_S = 0.25, 10.0
@@ -115,8 +113,6 @@ def run_command(
 
 
 async def _ask(session: CommandSession, message: Message) -> MirrorStatus:
-    if not await snapshots.has_level(session.client, MIRROR):
-        raise Failure(Code.CONFIG, TOO_EARLY)
     return await session.client.cluster_call(message, MirrorStatus, may_last=True)
 
 

@@ -32,13 +32,12 @@ from dfs.cli.target import (
 )
 from dfs.client.tree import naming
 from dfs.config import text_file, units
-from dfs.errors import Code, Failure, ignoring, os_failure, printable
+from dfs.errors import ignoring, os_failure, printable
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import Wanted
 from dfs.library._cluster_search import ClusterSearch
 from dfs.messages.operations import RemoveXattr, SetXattr
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchStatus
-from dfs.upgrade.levels import OFFICE
 
 if TYPE_CHECKING:
     from dfs.gateway.search.engine import Engine
@@ -257,18 +256,12 @@ def run_command(
     sys.exit(run_process(main, reload=partial(reloading.again, env)))
 
 
-async def _ask(session: CommandSession, message: GetSearch | ExpectSearch) -> Any:
-    if session.client.shared.sessions.level < OFFICE:
-        raise Failure(Code.CONFIG, "search needs dfs 0.9.0 on all masters and chunkservers")
-    return await session.client.cluster_call(message)
-
-
 @command.command("status")
 @in_each_shard
 @_json_option
 async def status_command(session: CommandSession, as_json: bool) -> int:
     """Show the search processes, and how far they are. Exit code 1 if none runs."""
-    status: SearchStatus = await _ask(session, GetSearch())
+    status: SearchStatus = await session.client.cluster_call(GetSearch())
     rows = [["address", "engine", "files", "waiting", "state"]]
     for one in status.reports:
         state = one.problem or ("follows changes" if one.is_whole else "builds the index")
@@ -299,7 +292,7 @@ async def ignore_command(session: CommandSession, directory: str, undo: bool) ->
 @in_each_shard
 async def forget_command(session: CommandSession) -> None:
     """Have `dfs status` no longer miss a search process that was stopped for good."""
-    if (await _ask(session, GetSearch())).reports:
+    if (await session.client.cluster_call(GetSearch())).reports:
         output.remark(f"waiting {SILENT_S:.0f} s, to see whether the search process has stopped")
         await session.env.clock.sleep(SILENT_S)
-    await _ask(session, ExpectSearch(False))
+    await session.client.cluster_call(ExpectSearch(False))

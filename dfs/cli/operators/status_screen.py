@@ -155,7 +155,7 @@ def scrub_line(servers: Sequence[Chunkserver], now_ns: int) -> str:
 
 
 def history_lines(history: History | None) -> list[str]:
-    """Return what snapshots and trash hold; nothing for a cluster of an older level."""
+    """Return what snapshots and trash hold."""
     if history is None:
         return []
     newest = f"{history.snapshots}, the newest {duration(history.newest_age_s)} old"

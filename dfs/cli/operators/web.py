@@ -20,7 +20,7 @@ from dfs.cli.operators.gateways import (
 )
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.gateway.accounts.registry import Registry, refusal
-from dfs.gateway.accounts.shares import LEVEL, Share
+from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.web.share_rights import ShareRights
 from dfs.http.proxies import Network, Proxies
@@ -151,8 +151,6 @@ async def links_command(
 
     While they are forbidden none can be made, and those that exist open nothing.
     """
-    if wanted == "forbid" and session.client.shared.sessions.level < LEVEL:
-        raise refusal("links can be forbidden once all nodes run 0.4.0 (docs/operate/upgrading.md)")
     if wanted:
         await registry.shares.set_links(allowed=wanted == "allow")
     is_allowed = await registry.shares.allows_links()

@@ -33,7 +33,6 @@ from dfs.lru import LruCache
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
-from dfs.upgrade.levels import SPEED
 
 REUSE_S = 1.0  # so runs follow a new verdict on a server within this time
 WATCH_S = 0.025  # interval of the search for late reads
@@ -185,7 +184,7 @@ class Granter:
 
 def _may_use_lanes(shared: Shared) -> bool:
     """Under a rate limit servers delay reads on purpose, and a returned one would count twice."""
-    if shared.sessions.level < SPEED or shared.sessions.rate_limits.bytes_per_s:
+    if shared.sessions.rate_limits.bytes_per_s:
         return False
     return shared.rpc.max_payload_bytes >= READ_MAX_BYTES + OVERHANG_BYTES
 

@@ -21,7 +21,6 @@ from dfs.messages.batched_reads import READS_MAX, ReadChunks
 from dfs.messages.chunks import DataMap, GetDataMap, ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import FIRST_WRITES, SPEED
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +30,7 @@ async def durable_shape(shared: Shared, chunk: ChunkLocation) -> DataMap | None:
 
     That takes the word of every replica. They are asked at the same time.
     """
-    if chunk.fresh or shared.sessions.level < FIRST_WRITES:
+    if chunk.fresh:
         return None
     question = GetDataMap(chunk.handle, chunk.version, chunk.recipe, chunk.token)
     if chunk.recipe is not None:
@@ -63,7 +62,7 @@ async def read_blocks(shared: Shared, base: ChunkLocation, blocks: int) -> dict[
     """Return these blocks by their numbers, as far as one server gives them in few requests."""
     found: dict[int, Buffer] = {}
     replica = shared.servers.choose(base, asked=())
-    if replica is None or shared.sessions.level < SPEED:
+    if replica is None:
         return found
     reads = tuple(
         ReadChunk(base.handle, base.version, offset, length, base.recipe, base.token)

@@ -21,7 +21,6 @@ from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ChunkChanged, WriteChunk
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import FAN_OUT
 
 
 def can_fan_out(shared: Shared, target: PreallocatedChunk, length_bytes: int) -> bool:
@@ -29,7 +28,7 @@ def can_fan_out(shared: Shared, target: PreallocatedChunk, length_bytes: int) ->
 
     A client may reach only the primary. A rate limit would count the bytes once for each replica.
     """
-    if shared.sessions.level < FAN_OUT or shared.sessions.rate_limits.bytes_per_s:
+    if shared.sessions.rate_limits.bytes_per_s:
         return False
     if length_bytes > BLOCK_BYTES:
         return False

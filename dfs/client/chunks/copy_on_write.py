@@ -1,7 +1,6 @@
 """Copy-on-write: a shared or frozen chunk is replaced by a new one before a file changes it.
 
-From level 4 on the new chunk is an overlay: it borrows most blocks, and copies the others. Below
-that level it borrows nothing. Holes stay holes.
+The new chunk is an overlay: it borrows most blocks, and copies the others. Holes stay holes.
 
 The copy is made in a preallocated chunk. It is durable before the masters put it in the file, and
 so is every chunk that it borrows from. If this client dies before that, no file refers to the copy,
@@ -39,7 +38,6 @@ from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import AT_REST
 
 log = logging.getLogger(__name__)
 
@@ -234,8 +232,6 @@ class Copies:
 
         With its `shape`, the old chunk is known to be durable.
         """
-        if self._shared.sessions.level < AT_REST:
-            return {}
         cut_bytes = CHUNK_BYTES if location.cut_bytes is None else location.cut_bytes
         whole = with_data & bitmaps.covered(0, cut_bytes)
         offered, sizes = dict[int, int](), dict[int, int]()

@@ -40,7 +40,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.rpc import Connection
-from dfs.upgrade.levels import FAN_OUT
 
 MESSAGE_MAX_BYTES = 64 << 10  # with more, the client's own link would cost what the chain does
 _UNFIT = Code.DISK, Code.UNAVAILABLE  # of a server whose disk fails, or that has lost the leader
@@ -92,7 +91,6 @@ class FanOut:
         shared = self._shared
         return (
             shared.hard
-            and shared.sessions.level >= FAN_OUT
             and shared.leases.valid()
             and not shared.sessions.rate_limits.bytes_per_s  # a refusal would cost a resync
             and not self._session.is_over

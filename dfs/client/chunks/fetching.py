@@ -19,7 +19,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CheckBlocks, ChunkData, ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.upgrade.levels import SPEED
 
 log = logging.getLogger(__name__)
 
@@ -110,7 +109,7 @@ class ChunkFetcher:
         return Fetched(message.offset, received.payload.toreadonly(), data.checksums)
 
     def _travels_compressed(self, read: ReadChunk) -> bool:
-        if read.recipe is None or self._shared.sessions.level < SPEED:
+        if read.recipe is None:
             return False
         return read.length_bytes + OVERHANG_BYTES <= self._shared.rpc.max_payload_bytes
 

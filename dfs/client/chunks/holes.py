@@ -25,7 +25,6 @@ from dfs.messages.metadata import CHUNKS_MAX, ChunkLocation, ChunkMap, GetChunks
 from dfs.namespace.extents import INDEX_END
 from dfs.rpc.calls import Received
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import EVERY_DAY
 
 log = logging.getLogger(__name__)
 
@@ -130,11 +129,9 @@ async def _data_from(
 
 async def next_chunks(shared: Shared, inode: int, index: int) -> tuple[ChunkMap, int]:
     """Return some chunks from that index on, and the index at which to continue."""
-    skips_hole = shared.sessions.level >= EVERY_DAY
-    asked = GetChunks(inode, index, CHUNKS_MAX, skips_hole=skips_hole)
+    asked = GetChunks(inode, index, CHUNKS_MAX, skips_hole=True)
     found = await shared.leader.call(asked, ChunkMap)
-    if skips_hole:
-        index = found.chunks[0].index if found.chunks else INDEX_END
+    index = found.chunks[0].index if found.chunks else INDEX_END
     return found, index + CHUNKS_MAX
 
 

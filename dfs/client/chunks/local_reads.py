@@ -39,14 +39,12 @@ from dfs.rpc import Pool
 from dfs.runtime import Env, File
 from dfs.runtime._disk_errors import is_shortage
 from dfs.runtime.lock import Lock
-from dfs.upgrade import levels
 
 if TYPE_CHECKING:
     from dfs.client.chunks.locations import ChunkLocations
 
 log = logging.getLogger(__name__)
 
-FROM_LEVEL = levels.HISTORY  # chunkservers know `FindReplica` and `LoadBlocks`
 READS_BEFORE = 3  # reads of a chunk through its server before its file is asked for
 LARGE_BYTES = 512 << 10  # a read of this size is worth asking for the file at once
 ASK_AGAIN_S = 1800.0
@@ -117,7 +115,7 @@ class LocalReplicas:
         """Whether servers may be asked."""
         if self._sessions.credential is not None:
             return False
-        return self._limits.local_replicas > 0 and self._sessions.level >= FROM_LEVEL
+        return self._limits.local_replicas > 0
 
     @property
     def open_count(self) -> int:

@@ -29,7 +29,6 @@ from dfs.messages.metadata import ChunkLocation
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
 from dfs.rpc import Pool
 from dfs.runtime import Env
-from dfs.upgrade.levels import HARDWARE, SPEED
 
 log = logging.getLogger(__name__)
 
@@ -85,7 +84,7 @@ class WriteBatches:
 
     def offer(self, packet: Packet) -> bool:
         """Note that a file has only this data to send. Returns whether to call `write` for it."""
-        if self._sessions.level < SPEED or 2 * packet.length_bytes > self._limits.packet_bytes:
+        if 2 * packet.length_bytes > self._limits.packet_bytes:
             return False
         now = self._env.clock.monotonic()
         follows_another = now - self._offered_at < GATHER_S or bool(self._unfinished)
@@ -170,9 +169,7 @@ class WriteBatches:
             return [one.server for one in location.replicas if one.address == failure.detail]
         if failure.code not in (Code.TIMEOUT, Code.CONNECTION_LOST):
             return []
-        servers = [replica.server for replica in location.replicas]
-        # An older server is also silent while it waits for the next one.
-        return servers[:1] if self._sessions.level >= HARDWARE else servers
+        return [replica.server for replica in location.replicas[:1]]
 
     def _give_up_on(self, server: int) -> None:
         """So that a dead server costs one timeout, and not one for each batch and file (C6)."""

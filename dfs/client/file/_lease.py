@@ -3,9 +3,9 @@
 Data that is read while the lease `is_held` stays right until `Caches.invalidate` or
 `Caches.invalidate_all` is called, or `valid_s` is over.
 
-A leader may have no lease to give: the file's size cannot be recovered, or the leader is of an
-older release. The file stays readable all the same, under a *waiver* (`Leases.waive`), which ends
-with the next recall or heartbeat.
+A leader may have no lease to give, since the file's size cannot be recovered. The file stays
+readable all the same, under a *waiver* (`Leases.waive`), which ends with the next recall or
+heartbeat.
 """
 
 from __future__ import annotations

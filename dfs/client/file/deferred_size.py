@@ -39,9 +39,7 @@ from dfs.client.shared import Shared
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import CommitWrite
-from dfs.upgrade import levels
 
-LEVEL = levels.HISTORY  # from here on all servers know deferred sizes
 OFTEN_S = 0.25  # between two syncs of a file; with more, its commits cost little
 
 
@@ -69,7 +67,7 @@ class DeferredSize:
         now = self._shared.env.clock.monotonic()
         is_often = now - self._synced_at < OFTEN_S
         self._synced_at = now
-        return is_often and self._shared.sessions.level >= LEVEL and not self._shared.sync
+        return is_often and not self._shared.sync
 
     def may_note(self) -> bool:
         """Whether a commit may mark the file's size as deferred."""

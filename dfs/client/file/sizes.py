@@ -45,7 +45,7 @@ class SizeAnnouncer:
 
     def is_followed(self, inode: int) -> bool:
         """Whether another mount may have the file open."""
-        return not self._leases.is_only_user(inode) and self._sessions.leader_passes_sizes
+        return not self._leases.is_only_user(inode)
 
     def is_needed(self, inode: int) -> bool:
         """Whether a call that extends the file has to `announce` that."""

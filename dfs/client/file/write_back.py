@@ -47,7 +47,6 @@ from dfs.rpc.calls import copy_of
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
-from dfs.upgrade import levels
 
 log = logging.getLogger(__name__)
 
@@ -298,8 +297,8 @@ class WriteBack:
         if self.is_clean and not (chunks or self._unsynced):  # as with every small file
             await self._commit(open_ended=is_often)
             return
-        covers, most = self._unsynced.acknowledged, self._most_together()
-        is_one = self._dirty.mark_syncs(covers, most) and self._moving is None
+        covers = self._unsynced.acknowledged
+        is_one = self._dirty.mark_syncs(covers, RUNS_MAX) and self._moving is None
         sends_end = self._sends_end = is_one and self._deferred_size.may_send_end()
         self.send_all()
         if times and not sends_end and self._changes_only_times():
@@ -395,7 +394,7 @@ class WriteBack:
             and dirty.in_flight_bytes < limits.write_window_bytes
             and dirty.in_flight_messages < limits.max_in_flight
         ):
-            messages = dirty.next_messages(self._most_together())
+            messages = dirty.next_messages(RUNS_MAX)
             if not messages:
                 return
             self._is_batched = self._may_batch and self._joins_batch(messages)
@@ -418,10 +417,6 @@ class WriteBack:
             return False
         has_chunks = self._shared.leases.count_extents(self.inode) != 0
         return not has_chunks and self._shared.write_batches.offer(packet)
-
-    def _most_together(self) -> int:
-        """Return how many packets a message may have."""
-        return RUNS_MAX if self._shared.sessions.level >= levels.HISTORY else 1
 
     async def _send_scattered(self, message: list[Packet]) -> None:
         """Send many packets. If they fill many borrowed blocks, that takes several messages.
@@ -594,7 +589,7 @@ class WriteBack:
 
     def _may_be_carried(self, packet: Packet) -> bool:
         row = self._shared.leases.attributes(self.inode)
-        if row is None or self._shared.sessions.level < levels.FIRST_WRITES:
+        if row is None:
             return False
         if row.quota and packet.stop > row.size_bytes:
             return False  # only a commit that is answered here spends the reservation

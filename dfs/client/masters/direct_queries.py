@@ -91,8 +91,7 @@ async def ask_all(
         try:
             received = await connection.call(GetRepairStatus(), timeout_s=timeout_s)
         except Failure as failure:  # the status is still good
-            old = failure.code is Code.BAD_MESSAGE
-            return status, None, "it is of an older version" if old else failure.message
+            return status, None, failure.message
         return status, received.message, ""
 
     async def ask(address: str) -> None:

@@ -34,7 +34,6 @@ from dfs.layout import LOCATED_MAX_BYTES
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.rows import Wanted
-from dfs.upgrade.levels import SPEED
 
 FILES_MAX = 1024  # that are predicted and not read yet
 BATCH_FILES = 64
@@ -87,8 +86,6 @@ class Prefetcher:
         """A program begins to read the file, which is not being written here."""
         directory = self._held.directory_of(inode)
         if not directory or not self._shared.limits.contents_along:
-            return
-        if self._shared.sessions.level < SPEED:
             return
         is_cached = inode not in self._files and self._is_cached(inode)
         to_fetch, to_locate, to_enter = self._patterns.note(directory, inode, is_cached=is_cached)

@@ -6,7 +6,7 @@ that owns nothing only loses its leases. Invariants:
 - The client stops owning an inode before it tells the leader. An open file is released first, as
   for a recall, which settles its data, a deferred size and a journal.
 - Until the leader has answered, a grant of that inode does not count: it may be an older one.
-- If the message is lost, or an older leader ignores it, the only cost is a needless recall.
+- If the message is lost, the only cost is a needless recall.
 
 Closed files go back much earlier when another client works through them. It then needs no recalls.
 """

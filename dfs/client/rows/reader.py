@@ -39,7 +39,7 @@ A = TypeVar("A")
 
 ROUNDS = 16  # of asking for rows that a question turns out to need, until it fails
 REST_S = 0.1  # the first pause of changes, while the leader answers
-_LEASE_TRIES = 3  # an older leader gives no lease while the file is busy, but does not say so
+_LEASE_TRIES = 3  # an answer may come without a lease
 _SIBLINGS_MAX = 256  # that follow a look-up
 _OWNED_AHEAD_MAX = 128  # files; with their contents they have to fit into one answer
 _REMOVED_AHEAD_MAX = 512  # inodes; they also have to fit if all are links with the longest target
@@ -105,10 +105,10 @@ class RowReader:
         """The inode's row. Raises ENOENT."""
         return await self.ask(partial(queries.attributes, inode=inode), Wanted(inode))
 
-    async def look_up(self, parent: int, name: bytes, *, location: bool) -> Attributes:
+    async def look_up(self, parent: int, name: bytes) -> Attributes:
         """The inode under that name. Siblings come along if a program asks for one after the other.
 
-        `location`: see `Wanted`. Raises ENOENT.
+        Raises ENOENT.
         """
         held, now = self._leases.held, self._env.clock.boottime
         following = 0 if parent in self._awaiting_siblings else self._look_ups.window(now())
@@ -116,7 +116,7 @@ class RowReader:
             parent,
             (name,),
             neighbours=not held.has_names(parent),
-            location=location,
+            location=True,
             following=following,
         )
         if following:

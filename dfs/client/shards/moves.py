@@ -1,4 +1,4 @@
-"""The records of volumes that move, or have moved, to another shard (S11). From level 12 on.
+"""The records of volumes that move, or have moved, to another shard (S11).
 
 A move has the *folder* `/.dfs-s3/moves/SOURCE`, named after the inode of the volume's old root. In
 shard 0 its attribute `trusted.dfs.move` is a `Move` as JSON, with the format `dfs-move 1`. That

@@ -1,4 +1,4 @@
-"""The document `settings/cache-limit`, from level 19 on: a `CacheLimit` as JSON. Pure.
+"""The document `settings/cache-limit`: a `CacheLimit` as JSON. Pure.
 
 Gateways apply it to their answers. An erasure derives from it until when a cache may serve a file.
 """

@@ -186,7 +186,7 @@ class Records:
         await self._change(record, followed)
 
     async def _copy_of(self, file: FileReference, copies: Copies) -> FileIdentity | None:
-        """A record from below level 9 may have no identity. Its file has to be at its name."""
+        """A record from before 0.10.0 may have no identity. Its file has to be at its name."""
         if file.identity:
             return copies.identities.get(file.identity)
         if file.inode in copies.directories:

@@ -1,7 +1,7 @@
 """The limits of public links, how long they may be cached, and the count of their downloads.
 
-From level 16, `link-terms/ID` has a link's `Terms` as JSON. They are not in the share's document:
-older gateways would drop them there, and each count would break off the link's running transfers.
+`link-terms/ID` has a link's `Terms` as JSON. They are not in the share's document: each count would
+break off the link's running transfers.
 
 A link with a download limit stores each download before it begins, so all gateways together keep
 the limit. Other downloads are added every `FLUSH_S`; a gateway that stops loses those of that time.
@@ -24,7 +24,6 @@ from dfs.gateway.common._rates import UNLIMITED, Rates
 from dfs.gateway.common.mirror import is_mirror, must_be_source
 from dfs.periodic import Periodic
 from dfs.runtime import Env
-from dfs.upgrade.levels import GATEWAY_LIMITS
 
 FLUSH_S = 2.0
 PENDING_MAX = 10_000  # links with downloads that are not stored yet
@@ -101,7 +100,7 @@ class LinkTerms:
 
     def count(self, id: str) -> None:
         """Count a download of a link that has no download limit."""
-        may_store = self._client.level >= GATEWAY_LIMITS and not is_mirror(self._client)
+        may_store = not is_mirror(self._client)
         if may_store and (id in self._pending or len(self._pending) < PENDING_MAX):
             self._pending[id] += 1
 

@@ -1,13 +1,13 @@
 """Counts failed logins across all gateways. `login_throttle` has the rules.
 
-From level 3 on the counts are documents in `guesses/`: one for each secret that exists
-(`KIND-ID`), 256 for names without an account (`name-XX`) and 256 for networks (`network-XX`). So
-strangers cannot add documents, and guesses at other names never displace an account's counts. A
-document maps table and key to `[count, time in s]`. Keys are digests, since people type passwords
-into the field for the name.
+The counts are documents in `guesses/`: one for each secret that exists (`KIND-ID`), 256 for names
+without an account (`name-XX`) and 256 for networks (`network-XX`). So strangers cannot add
+documents, and guesses at other names never displace an account's counts. A document maps table and
+key to `[count, time in s]`. Keys are digests, since people type passwords into the field for the
+name.
 
-Each gateway also counts in memory. That is all there is below level 3, and while the cluster
-refuses writes. An attempt that has to wait writes nothing.
+Each gateway also counts in memory. That is all there is while the cluster refuses writes. An
+attempt that has to wait writes nothing.
 """
 
 from __future__ import annotations
@@ -33,11 +33,9 @@ from dfs.gateway.accounts.login_throttle import (
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
-from dfs.upgrade import levels
 
 log = logging.getLogger(__name__)
 
-LEVEL = levels.RETENTION
 KEYS_MAX = 128  # in one table of a document; the oldest ones go
 DIGEST_LENGTH = 12
 EXPIRY_S = (FREE + DOUBLINGS) * FIRST_EXPIRY_S  # every count has expired by then
@@ -118,16 +116,13 @@ class Counts:
     """The counts of the cluster. Without a client they are those of this process."""
 
     def __init__(self, env: Env, client: Client | None) -> None:
-        self._env, self._client, self._clock = env, client, _WallClock(env)
-        self._stored: Documents[Tables] | None = None
+        self._env, self._clock = env, _WallClock(env)
+        self._documents: Documents[Tables] | None = None
         if client is not None:
-            self._stored = Documents(env, client, Tables, "guesses", kept_bytes=4 << 20, decoded=8)
+            self._documents = Documents(
+                env, client, Tables, "guesses", kept_bytes=4 << 20, decoded=8
+            )
         self.job = Periodic(env, "failed-logins", self.tidy, lambda: env.clock.about(TIDY_S))
-
-    @property
-    def _documents(self) -> Documents[Tables] | None:
-        is_shared = self._client is not None and self._client.level >= LEVEL
-        return self._stored if is_shared else None
 
     async def pause_s(self, *counts: Count) -> int:
         """Return how long an attempt has to wait."""

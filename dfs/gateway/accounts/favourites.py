@@ -1,4 +1,4 @@
-"""The files that people have marked: `favourites/UID` lists their identities, from level 12 on.
+"""The files that people have marked: `favourites/UID` lists their identities.
 
 So a favourite follows its file through saves and renames. It gives no right to the file.
 """

@@ -1,6 +1,5 @@
-"""People's full names, in any script: `full-names/UID` has one as a string, from level 12 on.
+"""People's full names, in any script: `full-names/UID` has one as a string.
 
-They are apart from the accounts, since an older gateway drops unknown fields when it changes one.
 A full name is only shown. It need not be unique, and nothing finds an account by it.
 """
 
@@ -13,7 +12,6 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
 from dfs.runtime import Env
-from dfs.upgrade.levels import EVERY_DAY, LEVELS
 
 LETTERS_MAX = 100
 # Joiners are allowed: Persian and Indic names need them.
@@ -25,7 +23,6 @@ class FullNames:
     """The full names of all accounts."""
 
     def __init__(self, env: Env, client: Client) -> None:
-        self._client = client
         self._documents = Documents(env, client, str, "full-names")
 
     async def of(self, uid: int) -> str:
@@ -41,9 +38,6 @@ class FullNames:
         if len(name) > LETTERS_MAX or _FORBIDDEN.search(name) or not is_visible:
             rule = f"use up to {LETTERS_MAX} characters, with letters and no control characters"
             raise Failure(Code.CONFIG, f"that cannot be a full name: {rule}")
-        if self._client.level < EVERY_DAY:
-            needed = f"all servers run dfs {LEVELS[EVERY_DAY].release}"
-            raise Failure(Code.CONFIG, f"full names begin when {needed}: leave it out until then")
         return name
 
     async def set(self, uid: int, text: str) -> None:

@@ -35,7 +35,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     folder: int = 0  # of a file, which gets another inode when it is saved
     identity: int = 0  # of the file; without one, it is looked for by `folder` and `name`
     comment: str = ""  # its id
-    alert: str = ""  # names a mass change. Its kind is "comment", which older gateways can show
+    alert: str = ""  # names a mass change. Its kind is "comment"
 
     @property
     def sentence(self) -> str:

@@ -6,10 +6,8 @@ before its document is written, and it counts only while that exists.
 
 A link's token has 128 random bits. Its SHA-256 is stored, and the token itself only encrypted with
 the cluster's key, which no dump has. The link's id is the start of that digest, so logs may have
-it. The digest of a link that takes uploads begins with `UPLOADS`, so that a gateway before 0.9.0,
-which would show the folder, does not find it. While `settings/links` says `false`, no link counts.
-Likewise, the digest of a link with a download limit ends with `_LIMITED`: a gateway before 0.17.0
-would not keep the limit, and does not find the link.
+it. The digest of a link that takes uploads begins with `UPLOADS`, and that of a link with a
+download limit ends with `_LIMITED`. While `settings/links` says `false`, no link counts.
 
 A share that was made with a token ends with that token.
 """
@@ -34,11 +32,9 @@ from dfs.gateway.accounts.tokens import Tokens, digest_of
 from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._steady_time import SteadyTime
 from dfs.runtime import Env
-from dfs.upgrade import levels
 
 UPLOADS = "uploads-"
 _LIMITED = "-limited"
-LEVEL = levels.RETENTION  # from which links can be forbidden
 ID_BYTES = 8
 TOKEN_BYTES = 16
 GIVEN_MAX = 1000  # shares of one person
@@ -62,7 +58,7 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     are as they were last stored, and only a file has a `folder`. `token` is the digest of the token
     with which it was made.
 
-    A share from below level 9 has no identity until `dfs.gateway.web.shared_file_replacement` has
+    A share from before 0.10.0 has no identity until `dfs.gateway.web.shared_file_replacement` has
     given it one. Its file belonged to `owner`, and `has_name` says whether `inode` had the name at
     `seen_ns`.
     """
@@ -189,7 +185,7 @@ class Shares:
         return await self._terms.documents.read(link.id) or default
 
     async def _set_terms(self, link: Share, **fields: int) -> None:
-        """Change a link's terms. Older gateways stop serving it before it has a download limit."""
+        """Change a link's terms."""
         if "cache_s" in fields:
             await self._note_cache_time(link, fields["cache_s"])
         digest = link.digest.removesuffix(_LIMITED)

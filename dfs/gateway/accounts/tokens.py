@@ -3,8 +3,7 @@
 A token has 256 random bits. Only its SHA-256 is stored, so neither a dump nor a snapshot has it.
 A token that another one has made counts only as long as that does.
 
-A device's token is at `tokens/device-DIGEST`. Gateways before 0.6.0 would not know its limits, and
-do not look for it there. They still list and remove it.
+A device's token is at `tokens/device-DIGEST`.
 """
 
 from __future__ import annotations

@@ -6,7 +6,6 @@ from dfs.client import Client
 from dfs.files._records.cache_limit import NAME, CacheLimit
 from dfs.files.documents import Documents
 from dfs.runtime import Env
-from dfs.upgrade.levels import ACCESS_RULES
 
 
 class CacheLimits:
@@ -25,7 +24,7 @@ class CacheLimits:
 
     async def note_shortened(self, inode: int, *, old_s: int, new_s: int = 0) -> None:
         """Call it before the time of a link or bucket changes, so that erasures can report it."""
-        if new_s < old_s and self._client.level >= ACCESS_RULES:
+        if new_s < old_s:
             now_ns = self._client.now_ns()
             await self._settings.put(
                 NAME, lambda old: (old or CacheLimit()).with_leftover(inode, old_s, now_ns)

@@ -4,8 +4,8 @@ Each gateway process counts by itself, with the token buckets of `dfs.rpc.thrott
 slowed down, and never broken off. A request waits for its turn, so a client that sends one after
 another gets no errors. One that would wait too long is refused at once, and is not counted.
 
-From level 16, `rate-limits/UID` has the `Rates` of an account as JSON, and `rate-limits/UID-KEY`
-those of an S3 key. Only administrators write them. A link's rates are among its terms.
+`rate-limits/UID` has the `Rates` of an account as JSON, and `rate-limits/UID-KEY` those of an S3
+key. Only administrators write them. A link's rates are among its terms.
 """
 
 from __future__ import annotations

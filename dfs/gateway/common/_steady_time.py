@@ -21,10 +21,9 @@ class SteadyTime:
     async def now_ns(self) -> int:
         if self._now_ns is None:
             time = (await self._client.cluster_call(GetClusterStatus(), ClusterStatus)).time
-            now_ns = self._client.env.clock.wall_ns()
-            if time is not None:  # older masters do not tell it
-                now_ns = min(now_ns, time.clock_ns - round(time.doubted_s * 1e9))
-            self._now_ns = now_ns
+            assert time is not None
+            trusted_ns = time.clock_ns - round(time.doubted_s * 1e9)
+            self._now_ns = min(self._client.env.clock.wall_ns(), trusted_ns)
         return self._now_ns
 
     async def has_passed(self, time_ns: float) -> bool:

@@ -1,7 +1,7 @@
 """Who may read the S3 tags below a bucket's directory, if not all may who can read its files.
 
-From level 19 on, S3 gateways store their uids as a JSON array, in an extended attribute of that
-directory. Root, the bucket's owner and the file's owner need no entry.
+S3 gateways store their uids as a JSON array, in an extended attribute of that directory. Root, the
+bucket's owner and the file's owner need no entry.
 """
 
 from __future__ import annotations

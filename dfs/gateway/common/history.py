@@ -168,9 +168,8 @@ class History:
         if right.share_id:
             asked = replace(asked, below=right.shared_inode, since_ns=since_ns)
         page = await self._client.cluster_call(asked, LostNames)
-        after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
         return LostNames(
-            tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, after
+            tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, page.after
         )
 
     def limited(self, asked: BringBack) -> BringBack:

@@ -1,7 +1,7 @@
 """The S3 keys that people get without root: on their account's page, or for an ID token.
 
-Guests get none, since a key has its uid's own rights. From level 16 on, the document
-`settings/s3-self-service` is `false` if root has turned this off for everybody.
+Guests get none, since a key has its uid's own rights. The document `settings/s3-self-service` is
+`false` if root has turned this off for everybody.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ class OwnKeys:
         return await self._settings.read(_SETTING) is not False
 
     async def turn(self, *, on: bool) -> None:
-        self.ring.require_level()
         await self._settings.put(_SETTING, lambda _: on)
 
     async def require_on(self) -> None:

@@ -19,8 +19,8 @@ class Provider(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `groups` leads from its names to gids. Members of `admins` get that role, and others lose it.
     If there are `required` groups, a person has to be in one. It `creates` missing accounts.
-    If it `trusts_email`, addresses count that it does not call verified. From level 19 on, one may
-    be `for_programs`, without a login, and have `keys`: a key set as JSON, which replaces its own.
+    If it `trusts_email`, addresses count that it does not call verified. One may be `for_programs`,
+    without a login, and have `keys`: a key set as JSON, which replaces its own.
     """
 
     name: str
@@ -44,7 +44,6 @@ class Identity(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `user_info` names the claims that the userinfo endpoint has given then. `doubt` says why the
     last check could not confirm the person. `is_logged_out`: its sessions were ended for that.
-    Older gateways ignore these three fields, and drop them when they write.
     """
 
     provider: str

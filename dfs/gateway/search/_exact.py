@@ -38,7 +38,6 @@ from dfs.gateway.search.finding import ANSWER_S, AT_ONCE, Found, Searcher, Wante
 from dfs.messages.common import ROOT
 from dfs.messages.search import REPORT_S, Candidates, Hit, Search, SearchExactly
 from dfs.namespace.permissions import EXECUTE, READ
-from dfs.upgrade.levels import EXACT_SEARCH
 
 log = logging.getLogger(__name__)
 
@@ -165,9 +164,7 @@ class ExactSearcher(Searcher):
         if self._client.rights is not None:
             cause = f"{need} the index, which a volume's credential cannot use"
             return QueryError(cause, remedy, errno=errno.ENOTSUP)
-        cause = f"{need} a search process of release 0.19.0 or newer, and none answers in time"
-        if not self._may_use_index():
-            cause = f"{need} the index, which has to wait for the end of the cluster's upgrade"
+        cause = f"{need} a search process, and none answers in time"
         return _unavailable(cause, f"{remedy}, or see `dfs search status`")
 
     # -- the check of one file
@@ -198,7 +195,7 @@ class ExactSearcher(Searcher):
     # -- by the index
 
     def _may_use_index(self) -> bool:
-        return self._client.level >= EXACT_SEARCH and self._client.rights is None
+        return self._client.rights is None
 
     async def _by_index(self) -> bool:
         """Each process goes on where the last one has failed."""

@@ -40,7 +40,6 @@ from dfs.messages.common import Credentials
 from dfs.messages.search import GetSearch, Hit, Hits, Reach, Search, SearchStatus
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import OFFICE
 
 log = logging.getLogger(__name__)
 
@@ -181,8 +180,6 @@ class Searcher:
         return found
 
     async def _processes(self) -> list[tuple[str, bool]]:
-        if self._client.level < OFFICE:
-            return []
         status = await (await self._client.client_in(self._shard)).cluster_call(
             GetSearch(), SearchStatus
         )

@@ -1,8 +1,8 @@
 """Lists of files that sync clients may remove without asking their users.
 
 Each is a document of `[first id, last id, time in seconds]`, the oldest first. Forgetting an entry
-is safe: a device then asks. `rewound-files/all`, from level 15 on, has the files that rewinds have
-removed or replaced. It counts for everybody, since a rewind takes a snapshot first.
+is safe: a device then asks. `rewound-files/all` has the files that rewinds have removed or
+replaced. It counts for everybody, since a rewind takes a snapshot first.
 """
 
 from __future__ import annotations

@@ -29,7 +29,6 @@ from dfs.http.connection import Request, Response
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
 from dfs.runtime import Env
-from dfs.upgrade.levels import REWIND
 
 log = logging.getLogger(__name__)
 
@@ -122,7 +121,7 @@ class Gateway:
         if principal is not None:
             request.who = str(principal.account.uid)
             origin.identify(principal.account.uid)
-            if principal.token_name and self._client.level >= REWIND:
+            if principal.token_name:
                 origin._identify_device(principal.token_name)
         elif not route.is_open:
             raise authentication.unknown()

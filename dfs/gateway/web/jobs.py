@@ -63,7 +63,7 @@ class Order(Struct, forbid_unknown_fields=True):
 
     @property
     def _kind(self) -> Do:
-        """For rights and records, a rewind counts as a job that older gateways know."""
+        """For rights and records, a rewind counts as another kind of job."""
         if self.do != "rewind":
             return self.do
         return "size" if self.rewind and self.rewind.dry_run else "restore"

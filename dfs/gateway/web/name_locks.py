@@ -43,7 +43,7 @@ class Lock(msgspec.Struct, frozen=True):
     is_exclusive: bool = True
     is_deep: bool = False
     owner: str = ""
-    name: bytes = b""  # in `folder`; an older gateway's lock lacks it
+    name: bytes = b""  # in `folder`
     access_token: str = ""  # the name of the token with which it was taken
 
 

@@ -92,7 +92,7 @@ class ShareRights:
     async def identify(self, node: Node) -> int:
         """Return a file's identity, and assign one if needed. Raises ENOENT if it has just gone."""
         identity = await self.identities.assign(node.inode, node.directory)
-        if identity and not (await self._client.attributes(node.inode)).nlink:
+        if not (await self._client.attributes(node.inode)).nlink:
             holder = await self.identities.holder_of(identity)
             if holder in (0, node.inode):
                 raise os_failure(errno.ENOENT)

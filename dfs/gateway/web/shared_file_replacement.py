@@ -1,6 +1,6 @@
-"""Finds the file of a share that has no identity, and gives it one once the level allows that.
+"""Finds the file of a share that has no identity, and gives it one.
 
-Such shares were made below level 9, or by an older gateway. They know only a name and an inode.
+Such shares were stored by releases before 0.10.0. They know only a name and an inode.
 The file that has this name now counts as the shared one, saved anew, if
 - it belongs to the same owner, or to the share's maker,
 - the name was never free for more than `GAP_S`, and
@@ -32,7 +32,7 @@ from dfs.runtime import Env
 GAP_S = 60  # as for the trash, a name that is free for longer begins anew
 GAP_NS = GAP_S * 10**9
 RECORD_S = 600.0
-LEVEL_POLL_S = 1.0
+RETRY_S = 1.0  # until the first `record` has succeeded
 STRANGER = 2**32 - 1  # nobody has this uid or gid
 
 
@@ -49,8 +49,7 @@ class Replacements:
     ) -> None:
         self._env, self._client, self._accounts, self._shares = env, client, accounts, shares
         self._identities = IdentityFinder(client)
-        self._had_identities = False  # at the last `record`
-        self._due_s = 0.0
+        self._has_recorded = False
         self._turn = Turn.of(env, client, job_name, 3 * RECORD_S)
         self.job = Periodic(
             env, job_name, self._record_if_due, self._interval_s, starts_at_once=True
@@ -69,18 +68,13 @@ class Replacements:
         return None
 
     def _interval_s(self) -> float:
-        """Shares get their identities as soon as the cluster's level allows it."""
-        return self._env.clock.about(RECORD_S) if self._had_identities else LEVEL_POLL_S
+        return self._env.clock.about(RECORD_S) if self._has_recorded else RETRY_S
 
     async def _record_if_due(self) -> None:
         """Each gateway reads all shares when it starts, and later only one does."""
-        has_identities = self._identities.is_available
-        if self._had_identities and not await self._turn.take():
-            return
-        if has_identities or self._env.clock.monotonic() >= self._due_s:
+        if not self._has_recorded or await self._turn.take():
             await self.record()
-            self._had_identities = has_identities
-            self._due_s = self._env.clock.monotonic() + RECORD_S
+            self._has_recorded = True
 
     async def record(self) -> None:
         """Give shares identities. In the others, store the replacement or that there is none."""
@@ -94,14 +88,13 @@ class Replacements:
                 await self._shares.update(share, has_name=False, seen_ns=self._client.now_ns())
 
     async def _assign_identity(self, share: Share) -> bool:
-        """Returns False below level 9, and for a file that is gone."""
-        if self._identities.is_available:
-            with ignoring(errno.ENOENT):
-                inode = await self.inode_of(share)
-                identity = await self._identities.assign(inode, share.folder)
-                since_ns = await self._shares.began_ns(share)
-                await self._shares.update(share, inode=inode, identity=identity, since_ns=since_ns)
-                return True
+        """Returns False for a file that is gone."""
+        with ignoring(errno.ENOENT):
+            inode = await self.inode_of(share)
+            identity = await self._identities.assign(inode, share.folder)
+            since_ns = await self._shares.began_ns(share)
+            await self._shares.update(share, inode=inode, identity=identity, since_ns=since_ns)
+            return True
         return False
 
     async def _record_replacement(self, share: Share) -> bool:

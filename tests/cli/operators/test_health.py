@@ -215,10 +215,10 @@ def test_a_server_that_nobody_can_connect_to_is_told_as_such() -> None:
     assert {code for _, code in found(judge(answers(hidden)))} == {"SERVER_OUT_OF_REACH"}
 
 
-def test_an_old_leader_is_judged_by_what_it_says() -> None:
-    old = [Answer("m1", status(), repair_problem="it is of an older version")]
+def test_a_leader_without_a_repair_status_is_judged_by_what_it_says() -> None:
+    old = [Answer("m1", status(), repair_problem="timed out")]
     assert found(judge(old)) == [(SAFE, "REPAIR_UNKNOWN")]
-    dead = [Answer("m1", DEAD, repair_problem="it is of an older version")]
+    dead = [Answer("m1", DEAD, repair_problem="timed out")]
     assert found(judge(dead))[0] == (DEGRADED, "SERVER_DEAD")
 
 

@@ -27,8 +27,8 @@ Lead = Callable[..., Dfs]
 
 
 @contextmanager
-def fake_leader(directory: Path, knows: str, per_look: int) -> Iterator[None]:
-    command = [sys.executable, "-m", "tests.cli.fake_leader", str(directory), knows, str(per_look)]
+def fake_leader(directory: Path, per_look: int) -> Iterator[None]:
+    command = [sys.executable, "-m", "tests.cli.fake_leader", str(directory), str(per_look)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         try:
@@ -48,8 +48,8 @@ def lead(
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path / "client.toml"))
     with ExitStack() as stack:
 
-        def start(knows: str = "all", per_look: int = 3) -> Dfs:
-            stack.enter_context(fake_leader(tmp_path, knows, per_look))
+        def start(per_look: int = 3) -> Dfs:
+            stack.enter_context(fake_leader(tmp_path, per_look))
             return Dfs(capfdbinary, "")
 
         yield start
@@ -283,31 +283,6 @@ def test_removing_asks_on_a_terminal(lead: Lead, answer: str, code: Exit) -> Non
     assert done.returncode == code
     assert "Remove chunkserver 4 at s4:7002 from the registry? [y/N]" in done.stderr
     assert len(dfs.json("node", "list")) == (3 if answer == "y" else 4)
-
-
-# -- an older leader
-
-
-def test_an_old_leader_lists_and_tells_what_it_cannot_do(lead: Lead) -> None:
-    dfs = lead("old")
-    dead = dfs.json("node", "list")[2]
-    assert (dead["alive"], dead["chunks"], dead["dead_for_s"]) == (False, None, None)
-    assert "?" in dfs.ok("node", "list")[3].split()
-    assert dfs("node", "drain", 1) == Exit.FAILURE
-    assert dfs.err.splitlines()[-1] == (
-        "dfs: the leader cannot do that, it may be of an older version: "
-        "fake does not take SetServerMode"
-    )
-
-
-def test_an_old_leader_gives_a_status_without_repair(lead: Lead) -> None:
-    dfs = lead("old")
-    status = dfs.json("status")
-    assert (status["state"], status["repair"]) == ("degraded", None)
-    assert [note["code"] for note in status["notes"]] == ["REPAIR_UNKNOWN"]
-    text = dfs.ok("status")
-    assert "  - the leader does not report on repair: it is of an older version" in text
-    assert not any(line.startswith("repair:") for line in text)
 
 
 # -- status

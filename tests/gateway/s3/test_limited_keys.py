@@ -10,12 +10,11 @@ import pytest
 
 from dfs.gateway.s3.api import routing
 from dfs.gateway.s3.auth import _key_policies, _session_tokens
-from dfs.gateway.s3.auth._key_ring import LIMITED, Limits
+from dfs.gateway.s3.auth._key_ring import LIMITED
 from dfs.gateway.s3.auth.keys import Key, canonical_id
 from dfs.gateway.s3.errors import S3Error
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink
-from dfs.upgrade.levels import LIMITED_KEYS
 from tests.gateway.s3.inside import USERS, Inside, play_inside, policy
 from tests.gateway.s3.requests import Bytes
 from tests.gateway.s3.simulated import whole
@@ -202,16 +201,6 @@ def test_wrong_tokens_and_requests_get_the_errors_of_the_protocol(tmp_path):
         changed = parent.sts_request("AssumeRole", DurationSeconds=900)
         changed.body = Bytes(b"Action=AssumeRole")
         assert outcome(await s.gateway.answer(changed)) == "SignatureDoesNotMatch"
-
-    play_inside(tmp_path, scene)
-
-
-def test_there_are_no_limited_keys_below_their_level(tmp_path, monkeypatch):
-    monkeypatch.setattr("master.upgrade.HIGHEST", LIMITED_KEYS - 1)
-
-    async def scene(s: Inside) -> None:
-        with pytest.raises(S3Error, match=r"need dfs 0\.19\.0"):
-            await s.parts._key_ring.create(Key("", 0, 0), Limits(read_only=True))
 
     play_inside(tmp_path, scene)
 

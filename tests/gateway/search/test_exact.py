@@ -16,7 +16,7 @@ from dfs._search_query import Condition
 from dfs.crypt.marks import MARK
 from dfs.errors import Failure
 from dfs.gateway.s3.store.cipher import CUSTOMER, OURS
-from dfs.gateway.search import _exact, finding, service
+from dfs.gateway.search import finding, service
 from dfs.gateway.search._tags import IGNORE, labels_of
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document, Engine, Query, Range
@@ -33,7 +33,6 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.search import Search
-from dfs.upgrade.levels import HIGHEST
 from tests.gateway.search.conftest import ONE_SERVER
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
 from tests.support.documents import words_on_disk
@@ -335,19 +334,6 @@ def test_a_process_without_exact_search_is_not_used(tmp_path: Path, monkeypatch)
         monkeypatch.setattr(finding, "FOLDERS_MAX", 1)
         refused = await ann.ask("GET", find(tag="colour"))
         assert (refused.status, "So large a folder" in refused.json["message"]) == (503, True)
-
-    searching(tmp_path, embedded(tmp_path / "index"), work)
-
-
-def test_below_its_level_the_index_is_not_asked(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(_exact, "EXACT_SEARCH", HIGHEST + 1)
-
-    async def work(site: Site) -> None:
-        ann = await site.user(ANN)
-        await put(site, "/ann/red")
-        await rest(site)
-        assert await all_pages(ann, tag="colour") == ["red"]
-        assert "upgrade" in (await ann.ask("GET", find(q="red"))).json["message"]
 
     searching(tmp_path, embedded(tmp_path / "index"), work)
 

@@ -14,8 +14,6 @@ from dfs.gateway.web.admin.frame import Root
 from dfs.gateway.web.api import start
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink
-from dfs.upgrade.levels import EVERY_DAY
-from master import upgrade
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support.web_login import PASSWORD, logged_in, with_passwords
 from tests.support.web_shares import LOCK, share, status
@@ -102,27 +100,6 @@ def test_favourites_and_marks_follow_a_file_and_end_with_the_right(
         await bob.good("PUT", f"files/{own}/favourite")
         await bob.good("DELETE", f"files/{folder}/favourite")
         assert await names(bob, "favourites") == ["old"]
-
-    on_site(tmp_path, work, masters=1)
-
-
-def test_nothing_new_is_stored_below_its_level(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(upgrade, "HIGHEST", EVERY_DAY - 1)
-
-    async def work(site: Site) -> None:
-        await with_passwords(site)
-        ann, file = await logged_in(site, ANN), await site.put(ANN, "/ann/a", b"text")
-        assert b"0.13.0" in (await ann.post("/account/name", full_name="Anna")).data
-        assert await status(ann, f"files/{file}/favourite", "PUT") == 409
-        joined = await ann.good("POST", f"files/{file}/edit")
-        edit, version = f"edits/{joined['edit_id']}", joined["version"]
-        await ann.good(
-            "PUT", f"{edit}/cursor", {"version": version, "page": "a", "selection": [1, 1]}
-        )
-        news = await ann.good("GET", f"{edit}?after={version}")
-        assert (news["version"], news["cursors"]) == (version, None)
 
     on_site(tmp_path, work, masters=1)
 

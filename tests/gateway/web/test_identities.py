@@ -24,13 +24,11 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.trash import ListLost, SetKeep
-from dfs.upgrade import levels
-from master import upgrade
 from tests.files.access_methods import S3, stat
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
 from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import as_volume
-from tests.support.web_shares import share
+from tests.support.web_shares import share, store_no_identities
 
 # Steps, and whose contents the link to a.txt sends afterwards. A file has the name under which it
 # was written as its contents; a.txt has "old". The file before.txt is older than the link.
@@ -234,8 +232,8 @@ def test_shares_and_versions_follow_mv_into_another_volume(tmp_path):
     on_site(tmp_path, work, masters=1)
 
 
-def test_older_shares_and_comments_get_an_identity_when_the_level_rises(tmp_path, monkeypatch):
-    monkeypatch.setattr(upgrade, "HIGHEST", levels.OFFICE)
+def test_shares_and_comments_that_were_stored_without_an_identity_get_one(tmp_path, monkeypatch):
+    store_no_identities(monkeypatch)
 
     async def work(site):
         ann, mount, parts = await site.user(ANN), Mount(site, "/ann"), site.gateways[0].parts
@@ -245,9 +243,6 @@ def test_older_shares_and_comments_get_an_identity_when_the_level_rises(tmp_path
         await mount.run("write x; mv x a")
         assert [one.identity for one in await parts.shares.all()] == [0]
         monkeypatch.undo()
-        site.scene.world.restart("master-1")
-        while not parts.share_rights.identities.is_available:
-            await site.scene.clock.sleep(1)
         await parts.share_rights.replacements.record()
         await parts.comments.tidy()
         await mount.run("mv a b; write y; mv y b")

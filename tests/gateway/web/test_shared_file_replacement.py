@@ -1,4 +1,4 @@
-"""Which file takes over the share of a file whose name it has got, below level 9."""
+"""Which file takes over a share without an identity, having got the name of the shared file."""
 
 from __future__ import annotations
 
@@ -10,17 +10,15 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.trash import EmptyTrash, SetKeep
 from dfs.namespace import acls
-from dfs.upgrade.levels import OFFICE
-from master import upgrade
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import TEAM, acl
-from tests.support.web_shares import share
+from tests.support.web_shares import share, store_no_identities
 
 
 @pytest.fixture(autouse=True)
 def without_identities(monkeypatch):
-    monkeypatch.setattr(upgrade, "HIGHEST", OFFICE)
+    store_no_identities(monkeypatch)
 
 
 async def lent(user: User) -> dict[str, bytes]:

@@ -15,12 +15,13 @@ from dfs.errors import Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
-from dfs.messages.snapshots import LEVEL, CreateSnapshot
+from dfs.messages.snapshots import CreateSnapshot
 from master.history.snapshots import retention
 from master.history.snapshots.summary import summary
 from master.state import evictions
 from master.state import snapshots as state
 from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
+from master.state.snapshots import LEVEL
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.master.state.machine_driver import Driver

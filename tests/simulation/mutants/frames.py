@@ -1,4 +1,4 @@
-"""Broken frames in packs: when they begin, which are sent, and what small reads rely on."""
+"""Broken frames in packs: which are sent, and what small reads rely on."""
 
 from __future__ import annotations
 
@@ -6,20 +6,13 @@ from chunkserver.packs import reader
 from chunkserver.packs.stored_ranges import _Range
 from dfs.chunk import segments
 from dfs.client.chunks import batched_reads
-from master.packs import packer
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
 
 
-@directed("frames_begin_at_their_level_beside_older_packs")
-def store_frames_too_early(taps: Taps) -> None:
-    """C8: frames are stored while a server may run an older release."""
-    taps.replace(packer, "FRAMES", 0)
-
-
-@directed("frames_begin_at_their_level_beside_older_packs")
+@directed("frames_are_shared_and_rewritten_with_their_pack")
 def send_frames_before_the_range(taps: Taps) -> None:
-    """An answer begins with frames that nobody needs, which older clients cannot skip."""
+    """An answer begins with frames that nobody needs."""
     taps.edit(_Range.stored, "offset + frame.length_bytes <= self._start", "False")
 
 

@@ -136,7 +136,6 @@ class TokenService:
         self, request: Request, body: bytes, parameters: Parameters
     ) -> dict[str, Any]:
         signer, identity = await self._authenticate(request, body)
-        self._ring.require_level()
         if signer.session is not None:
             raise S3Error("AccessDenied", "a temporary key cannot make another one: use its parent")
         now_ns = self._env.clock.wall_ns()
@@ -150,7 +149,6 @@ class TokenService:
     async def _assume_web_identity(
         self, request: Request, _body: bytes, parameters: Parameters
     ) -> dict[str, Any]:
-        self._ring.require_level()
         if self._verify_token is None:
             raise S3Error("NotImplemented", "this gateway knows no OpenID providers")
         terms = _terms_in(parameters)

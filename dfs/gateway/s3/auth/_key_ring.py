@@ -1,20 +1,19 @@
 """Access keys of all kinds: plain, limited and temporary. Finds the one that has signed a request.
 
-From level 16 on, a limited key has two JSON documents:
+A limited key has two JSON documents:
 
     keys/limited-KEY    a `Key`, like that of a plain key at `keys/KEY`
     key-limits/KEY      its `Limits`, which never change
 
-No access key begins with `limited-`, so older gateways do not find it. Older commands still make
-it follow its account, and cannot drop its limits by rewriting it. Without its limits a key does not
-work, so it is safe to interrupt its creation or removal.
+No access key begins with `limited-`. Without its limits a key does not work, so it is safe to
+interrupt its creation or removal.
 
-Two more documents begin at that level:
+There are two more documents:
 
     state/session-secret            signs temporary keys; random bytes, made with the first of them
     settings/s3-self-made-buckets   `true` if keys that people have made themselves create buckets
 
-From level 19 on, `revoked-keys/KEY` has the time in ns by which that temporary key expires anyway.
+`revoked-keys/KEY` has the time in ns by which that temporary key expires anyway.
 """
 
 from __future__ import annotations
@@ -42,7 +41,6 @@ from dfs.gateway.s3.auth.keys import (
     Keys,
     User,
     is_key_name,
-    is_long_key_name,
 )
 from dfs.gateway.s3.auth.sigv4 import is_same
 from dfs.gateway.s3.errors import S3Error
@@ -50,7 +48,6 @@ from dfs.gateway.s3.store.buckets import check_name
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.times import iso_time
 from dfs.runtime import Env
-from dfs.upgrade.levels import ACCESS_RULES, LIMITED_KEYS
 
 LIMITED = "limited-"
 BUCKETS_MAX = 50
@@ -74,7 +71,7 @@ class Limits(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     # The key ends with these documents, of `tokens` and `identities`.
     token: str = ""
     identity: str = ""
-    # As in the key. An older command may leave limits behind, which must fit no later key.
+    # As in the key. Limits that were left behind must fit no later key.
     uid: int | None = None
     created_ns: int = 0
 
@@ -135,29 +132,16 @@ class KeyRing:
         self._tokens = Tokens(env, client)
         self._rates = _rates.RateLimiter(env, client).documents
 
-    def require_level(self) -> None:
-        if self._client.level < LIMITED_KEYS:
-            text = "limited and temporary keys need dfs 0.19.0 on all masters and chunkservers"
-            raise S3Error("NotImplemented", f"{text}: see `dfs status`")
-
-    def _require_access_rules(self, what: str) -> None:
-        if self._client.level < ACCESS_RULES:
-            text = f"{what} needs dfs 0.20.0 on all masters and chunkservers: see `dfs status`"
-            raise S3Error("NotImplemented", text)
-
     # -- stored keys
 
     async def create(
         self, key: Key, limits: Limits, *, user: User | None = None, access_key: str = ""
     ) -> str | None:
         """Like `Keys.create`."""
-        if access_key and not is_long_key_name(access_key):
-            self._require_access_rules("a key with under 16 characters, or with punctuation,")
         if access_key and await self.read(access_key):
             return None
         if limits == NO_LIMITS:
             return await self.keys.create(key, user, access_key)
-        self.require_level()
         limits = _checked(limits, key)
         access_key = access_key or self._env.random.token(KEY_BYTES).hex().upper()
         key.secret = key.secret or self._env.random.token(SECRET_BYTES).hex()
@@ -232,7 +216,6 @@ class KeyRing:
 
     async def revoke(self, access_key: str) -> None:
         """End a temporary key. Nothing shows whether it has been issued."""
-        self._require_access_rules("revoking a temporary key")
         now_ns, revoked = self._env.clock.wall_ns(), await self._revoked.all()
         time = SteadyTime(self._client)
         expired = [name for name, until_ns in revoked.items() if await time.has_passed(until_ns)]
@@ -252,7 +235,6 @@ class KeyRing:
         return bool(await self._settings.read(_SELF_MADE_BUCKETS))
 
     async def set_self_made_buckets(self, *, allowed: bool) -> None:
-        self.require_level()
         await self._settings.put(_SELF_MADE_BUCKETS, lambda _: allowed)
 
     # -- requests

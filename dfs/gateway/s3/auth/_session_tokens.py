@@ -1,9 +1,9 @@
 """Temporary keys, which are stored nowhere: the session token says all about one. Pure.
 
-From level 16 on, a token is `dfs1.` and a `Session` as JSON in URL-safe base64 without padding.
-The access key and the secret are HMACs of the token and of its *parent*, a stored key, under a
-secret that only gateways know. So the access key authenticates the token, neither reveals a secret,
-and not even the parent's holder can make a temporary key without the audit trail's knowledge.
+A token is `dfs1.` and a `Session` as JSON in URL-safe base64 without padding. The access key and
+the secret are HMACs of the token and of its *parent*, a stored key, under a secret that only
+gateways know. So the access key authenticates the token, neither reveals a secret, and not even the
+parent's holder can make a temporary key without the audit trail's knowledge.
 """
 
 from __future__ import annotations

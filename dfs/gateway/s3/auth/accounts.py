@@ -1,8 +1,8 @@
 """Lets access keys follow their holder's account, if there is one.
 
 The account is authoritative. Its name and address are copied to `users/UID`, and its groups and
-whether it is enabled to `keys/KEY`. Gateways of older releases read only these documents. So all
-gateways follow at once, and a request reads no further document.
+whether it is enabled to `keys/KEY`. So all gateways follow at once, and a request reads no further
+document.
 
 Whoever changes an account or enables a key calls `follow` afterwards.
 """

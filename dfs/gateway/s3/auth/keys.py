@@ -21,7 +21,7 @@ NOBODY, NO_UID = 65534, 2**32 - 1
 KEY_BYTES, SECRET_BYTES = 10, 30
 FORMER_NAMES_MAX = 100
 _KEY = re.compile(r"(?!limited-)[A-Za-z0-9][A-Za-z0-9._@+-]{2,127}")
-_LONG_KEY = re.compile(r"[A-Za-z0-9]{16,128}")  # others are possible from level 19 on
+_LONG_KEY = re.compile(r"[A-Za-z0-9]{16,128}")
 
 
 class Key(msgspec.Struct, omit_defaults=True):

@@ -1,10 +1,8 @@
 """The entries of `Bucket.settings` that decide about access. Pure.
 
-They are there from level 19 on. Older gateways ignore them, and keep them when they write.
-
-    StrictAccess        true in new buckets. Only gateways of 0.20.0 read it, during an upgrade
-    AclsBoundSince      a time in ns. Objects from before it that belong here say so in their record
-    LifecycleCaller     [uid, gid, further groups]: who has put the lifecycle rules
+StrictAccess        true in new buckets. Only gateways of 0.20.0 read it, during an upgrade
+AclsBoundSince      a time in ns. Objects from before it that belong here say so in their record
+LifecycleCaller     [uid, gid, further groups]: who has put the lifecycle rules
 """
 
 from __future__ import annotations

@@ -24,7 +24,6 @@ from dfs.messages.common import Attributes
 from dfs.messages.operations import ChargeDirectory
 from dfs.messages.quotas import GetQuotas, Quotas
 from dfs.namespace.paths import HIDDEN
-from dfs.upgrade.levels import ACCESS_RULES
 
 T = TypeVar("T")
 _NOBODY = 0  # as the holder of a charge
@@ -111,7 +110,7 @@ class Charges:
         return found if found is not None and stat.S_ISDIR(found.mode) else None
 
     async def _charge(self, holder: int, more_bytes: int) -> None:
-        if more_bytes and (await self._files.client.client_of(holder)).level >= ACCESS_RULES:
+        if more_bytes:
             with ignoring(errno.ENOENT, errno.EROFS):
                 await self._files.anew().perform(ChargeDirectory(holder, more_bytes))
 

@@ -70,7 +70,7 @@ REPAIR_S = 3600.0
 DAY_NS = 24 * 3600 * 10**9
 TOP = b"s3"
 CLOSED = 0o700
-# In `settings`, from level 16: the seconds for which caches may keep the public objects.
+# In `settings`: the seconds for which caches may keep the public objects.
 _CACHE_SETTING = "PublicCacheSeconds"
 _NOT_UNDERSTOOD = (
     "the policy of bucket %s is not understood, so it may allow less or deny more than was meant."

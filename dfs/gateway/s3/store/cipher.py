@@ -45,8 +45,7 @@ class Sealed(msgspec.Struct, frozen=True, omit_defaults=True):
     kind: str  # where the secret comes from: CUSTOMER, OURS or NAMED
     nonce: str
     key_id: str = ""  # the key's name, for NAMED
-    # Identifies the right secret: a digest, after "NAME:" if the secret is that data key. The name
-    # has no field of its own, since older gateways drop unknown fields when they change a record.
+    # Identifies the right secret: a digest, after "NAME:" if the secret is that data key.
     check: str = ""
     parts: tuple[Run, ...] = ()  # the parts of a multipart upload
     begin: bytes = b""  # the first encrypted bytes; a file that begins differently was written anew

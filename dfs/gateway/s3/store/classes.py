@@ -20,7 +20,6 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
-from dfs.upgrade.levels import AT_REST
 
 HEADER = "x-amz-storage-class"
 STANDARD = "STANDARD"
@@ -54,10 +53,6 @@ class Classes:
         self._fresh_until = 0.0  # monotonic
 
     async def refresh(self) -> None:
-        if self._client.level >= AT_REST:
-            await self._fetch()
-
-    async def _fetch(self) -> None:
         known = (await classes.listed(await self._client.client_in(self._shard))).classes
         self._by_number = {one.number: one for one in known}
         self._by_name = {one.name.upper(): one.number for one in known}
@@ -111,7 +106,7 @@ class Classes:
 
     async def name(self, number: int | None) -> str:
         if number is not None and number not in self._by_number:
-            await self._fetch()
+            await self.refresh()
         one = None if number is None else self._by_number.get(number)
         return STANDARD if one is None else one.name.upper()
 

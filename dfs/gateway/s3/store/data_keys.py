@@ -22,7 +22,6 @@ from dfs.kms.settings import path_in
 from dfs.messages.kms import FAILING_MAX, REPORT_S, GatewayKeys, KeyState
 from dfs.periodic import Periodic
 from dfs.runtime import Env
-from dfs.upgrade.levels import KMS
 
 _DEFAULT_IDS = (NAMELESS, f"alias/{NAMELESS}")  # Amazon's names for "no key in particular"
 
@@ -77,7 +76,7 @@ class DataKeys:
         in_use = {one.id for one in ids.values() if one.buckets}
         stored = await self._ids.data_keys_of(in_use) if in_use else {}
         await self.cache.keep({name: key.wrapped for name, key in stored.items()})
-        if ids and self._client.level >= KMS:
+        if ids:
             failing = tuple(_failing_ids(self.cache.states(), stored))[:FAILING_MAX]
             gateway = f"S3 gateway {os.uname().nodename} (pid {os.getpid()})"
             report = GatewayKeys(self._client.session, gateway, failing)

@@ -1,4 +1,4 @@
-"""The key ids of SSE-KMS that `dfs kms add` has registered, and their data keys. From level 12 on.
+"""The key ids of SSE-KMS that `dfs kms add` has registered, and their data keys.
 
     kms/ids/ID           a `KeyId`; "%" stands for each "/" of the id
     kms/data-keys/NAME   a `DataKey`, under a random name that objects store
@@ -26,7 +26,6 @@ from dfs.files.documents import Documents
 from dfs.kms.transit import Transit
 from dfs.kms.wrapped import KEY_BYTES, WrappedKey
 from dfs.runtime import Env
-from dfs.upgrade.levels import KMS, LEVELS
 
 KEY_ID = re.compile(r"[A-Za-z0-9][-\w:/.+=,@]{0,199}", re.ASCII)
 KEY_ID_RULE = "use up to 200 letters, digits and -_:/.+=,@"
@@ -84,9 +83,6 @@ class KeyIds:
         self, transit: Transit, id_: str, transit_key: str, buckets: Collection[str]
     ) -> KeyId:
         """Register a new key id."""
-        if self._client.level < KMS:
-            release = LEVELS[KMS].release
-            raise refused(f"key ids begin when all servers run dfs {release}: see `dfs status`")
         if not KEY_ID.fullmatch(id_):
             raise refused(f"{id_[:80]!r} cannot be a key id: {KEY_ID_RULE}")
         if len(await self.ids.names()) >= IDS_MAX:

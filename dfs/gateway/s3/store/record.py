@@ -87,7 +87,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     implicit: bool = False
     storage_class: int | None = None  # that the request has named; the file may have another now
     class_name: str = ""  # of `storage_class`, which has another number at a second site
-    bucket: str = ""  # in which `acl` and the ownership count (`_object_grants`); from level 19 on
+    bucket: str = ""  # in which `acl` and the ownership count (`_object_grants`)
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)

@@ -7,7 +7,7 @@ records are in a folder of that shard's own `/.dfs-s3/buckets`, and have keys fr
     NAME@TOP    in another shard: the bucket's directory, or a volume below that
 
 There `settings` is a `Top` as JSON, by which an erasure finds the records of a path. The number in
-the name keeps a later bucket of that name from getting them. From level 12 on.
+the name keeps a later bucket of that name from getting them.
 """
 
 from __future__ import annotations

@@ -84,7 +84,7 @@ async def _back(call: Call, form: Form) -> None:
 
 
 async def _accept(call: Call, form: Form) -> None:
-    await overview.ask(await _root(call), AcceptDisk(*await _place(call, form)))
+    await (await _root(call)).client.cluster_call(AcceptDisk(*await _place(call, form)))
 
 
 async def _remove(call: Call, form: Form) -> None:

@@ -82,7 +82,7 @@ async def _make_class(call: Call, form: Form) -> None:
 
 async def _give_class(call: Call, form: Form) -> None:
     client, path = call.parts.client, os.fsencode(form["path"].strip())
-    one = storage_classes.named((await classes.available(client)).classes, form["class"])
+    one = storage_classes.named((await classes.listed(client)).classes, form["class"])
     with naming(path):
         inode = (await Root(client).tree.find(path)).inode
         number = await classes.translated(client, one.number, 0, shard_of(inode))

@@ -10,10 +10,8 @@ from msgspec.structs import replace
 from dfs.gateway.accounts._link_terms import Terms
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common._rates import BYTES_PER_S_MIN, LIMIT_MAX
-from dfs.gateway.web.call import Call
-from dfs.gateway.web.errors import WebError, invalid
+from dfs.gateway.web.errors import invalid
 from dfs.http._caching import CACHE_MAX_S, CACHE_MIN_S
-from dfs.upgrade.levels import GATEWAY_LIMITS
 
 Count = Annotated[int, Meta(ge=1, le=LIMIT_MAX)]
 
@@ -27,10 +25,10 @@ class LinkOptions(Struct, kw_only=True):
     cache_s: Annotated[int, Meta(ge=CACHE_MIN_S, le=CACHE_MAX_S)] | UnsetType | None = UNSET
 
 
-def changes_of(call: Call, link: Share, old: Terms, wanted: LinkOptions) -> dict[str, int]:
+def changes_of(link: Share, old: Terms, wanted: LinkOptions) -> dict[str, int]:
     """Return the fields of the terms that have to change. `link` has its new password already.
 
-    A new password or limit ends the caching. Raises 400 and 409.
+    A new password or limit ends the caching. Raises 400.
     """
     values = {name: getattr(wanted, name) for name in LinkOptions.__struct_fields__}
     given = {name: value or 0 for name, value in values.items() if value is not UNSET}
@@ -44,8 +42,4 @@ def changes_of(call: Call, link: Share, old: Terms, wanted: LinkOptions) -> dict
             text = "A link with a password or a limit cannot be cached."
             raise invalid(text, "Remove those, or leave out the time for caches.")
         given["cache_s"] = 0
-    changes = {name: value for name, value in given.items() if value != getattr(old, name)}
-    if changes and call.parts.client.level < GATEWAY_LIMITS:
-        text = "Limits and caching of links need dfs 0.19.0 on all servers."
-        raise WebError(409, "too_early", text, "Ask the administrator to finish the upgrade.")
-    return changes
+    return {name: value for name, value in given.items() if value != getattr(old, name)}

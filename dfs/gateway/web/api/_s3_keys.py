@@ -111,8 +111,6 @@ def _refusal(error: S3Error) -> WebError:
     text = f"No key was made: {error.message}."
     if error.code == "AccessDenied":
         return WebError(403, "forbidden", text, "Ask the operator.")
-    if error.code == "NotImplemented":
-        return WebError(409, "too_early", text, "Ask the operator.")
     return invalid(text, "Correct that, and try again.")
 
 

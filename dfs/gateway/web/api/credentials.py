@@ -143,7 +143,7 @@ async def end_token(call: Call) -> None:
     token = await parts.tokens.documents.read(name)
     await parts.tokens.documents.remove(name)
     call.record("token", None, f"removed: {token and token.name}")
-    # What it has made has ended by now. Gateways of 0.3.0 need the documents removed.
+    # What it has made has ended by now. This removes their documents.
     await parts.tokens.of(uid)
     await parts.shares.tidy(uid)
 

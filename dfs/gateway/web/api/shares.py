@@ -161,7 +161,7 @@ async def give(call: Call) -> Made:
     terms = {}
     if isinstance(wanted.link, Link):
         link, _ = new[-1]
-        terms = changes_of(call, link, Terms(), wanted.link)
+        terms = changes_of(link, Terms(), wanted.link)
     await _require_space(call, len(new))
     identity = await call.parts.share_rights.identify(node)
     new = [(replace(one, identity=identity), token) for one, token in new]
@@ -313,7 +313,7 @@ async def change(call: Call) -> Share:
         raise WebError(403, "forbidden", text, "Use a browser.")
     node = await call.node(str(await call.parts.share_rights.top_of(share)))
     fields = await _changes(call, share, wanted)
-    terms = changes_of(call, replace(share, **fields), await shares._terms_of(share), wanted)
+    terms = changes_of(replace(share, **fields), await shares._terms_of(share), wanted)
     changed = await shares.set(share.id, **fields) if fields else share
     if changed is None:
         raise _no_share()

@@ -21,7 +21,6 @@ from dfs.gateway.web.api.search import tops_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.share_rights import reached
-from dfs.upgrade.levels import EVERY_DAY, LEVELS
 
 FAVOURITES_MAX = 200
 RECENT, RECENT_MAX = 50, 200
@@ -82,9 +81,6 @@ def _changer(call: Call) -> int:
 
 async def add_favourite(call: Call) -> None:
     node, uid = await call.node(), _changer(call)
-    if call.parts.client.level < EVERY_DAY:
-        text = f"Favourites begin when all servers run dfs {LEVELS[EVERY_DAY].release}."
-        raise WebError(409, "too_early", text, "Ask the cluster's operator.")
     known = await call.parts.favourites.of(uid)
     identity = await call.parts.share_rights.identify(node)
     if len(known) >= FAVOURITES_MAX and identity not in known:

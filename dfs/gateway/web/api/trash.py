@@ -35,7 +35,6 @@ from dfs.gateway.web.share_rights import reached
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.trash import (
-    LEVEL,
     FindLosses,
     FindLossesOf,
     GetKeep,
@@ -45,7 +44,6 @@ from dfs.messages.trash import (
     PurgeLost,
 )
 from dfs.namespace.shard_inodes import numbers, shard_of
-from dfs.upgrade.levels import OFFICE
 
 LISTED, LISTED_MAX = 1000, 5000
 LOOKED_AT_MAX = 100_000  # lost names, for one listing
@@ -167,9 +165,6 @@ async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
         raise os_failure(errno.EACCES)
     if call.principal.is_device:
         raise WebError(403, "forbidden", "A device cannot delete for good.", "Use a browser.")
-    if client.level < OFFICE:
-        text = "The masters cannot purge single files yet."
-        raise WebError(409, "too_early", text, "Upgrade all nodes to 0.9.0.")
     wanted, versions = {one.lost.id for one in names}, list[tuple[bytes, int]]()
     async with aclosing(kept.history_of(call, folder).lost()) as lost:
         before = list[tuple[bytes, int]]()
@@ -214,7 +209,7 @@ async def _deleted(call: Call) -> tuple[list[tuple[Node, InTrash]], bool]:
             volumes = await call.parts.volumes.below(top.attributes)
             for inode in (top.inode, *(one.root for one in volumes)):
                 is_whole &= await collect(inode, FindLosses(inode), None)
-        if "under" not in call.request.query and call.parts.client.level >= LEVEL:
+        if "under" not in call.request.query:
             uid = call.principal.account.uid
             for shard in call.parts.client.shards:
                 is_whole &= await collect(numbers(shard).start, FindLossesOf(uid), uid)

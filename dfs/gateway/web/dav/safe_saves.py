@@ -33,7 +33,6 @@ from dfs.messages.trash import BringBack, ListLost, LostNames, PurgeLost
 from dfs.namespace import saves
 from dfs.namespace._vacated import VACATED
 from dfs.namespace.permissions import READ, WRITE
-from dfs.upgrade.levels import OFFICE
 
 VACATED_KEPT = 8
 NEW_NS = saves.NEW_NS
@@ -255,7 +254,7 @@ async def drop_placeholder(call: Call, old: Node) -> None:
     A file stays if it has had contents, or if shares need it to follow the name's history.
     """
     client, folder = call.parts.client, old.ancestry[-2].attributes.inode
-    if not old.attributes.size_bytes and client.level >= OFFICE:
+    if not old.attributes.size_bytes:
         with ignoring(Code.ERRNO):  # the file is saved
             page = await client.cluster_call(ListLost(folder, ROOT, old.name), LostNames)
             earlier = await client.cluster_call(ListLost(old.inode, ROOT, b""), LostNames)

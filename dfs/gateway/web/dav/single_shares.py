@@ -55,7 +55,7 @@ async def staged(call: Call, resource: Resource) -> Resource:
         return resource
     files = call.files(home.caller_for(CHANGE))
     folder = await files.have_directory(home.inode, STAGING, 0o700)
-    with ignoring(Code.ERRNO):  # a cluster of an older release has no trash
+    with ignoring(Code.ERRNO):  # at worst the trash keeps temporary files
         await files.client.cluster_call(SetKeep(folder.inode, 0, ROOT))
     shard = shard_of(folder.inode)
     numbers = [await protection_in(files.client, node.attributes, shard) for node in documents]

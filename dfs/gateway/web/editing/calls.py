@@ -41,13 +41,11 @@ from dfs.gateway.web.editing.log import (
 )
 from dfs.gateway.web.editing.operations import Step
 from dfs.gateway.web.errors import RETRY, WebError, invalid
-from dfs.gateway.web.name_locks import key_of
 from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
 from dfs.namespace import saves
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.permissions import READ, WRITE
-from dfs.upgrade.levels import EVERY_DAY, MIXED_LINE_ENDS
 
 LOOK_S, WAIT_S = 0.1, 20
 PRESENT_NS = 20 * 10**9  # how often a page is noted as open
@@ -167,17 +165,13 @@ async def join(call: Call) -> Joined:
         node = await writable(call.parts, call.finder, folder, name)
         await call.parts.locks.require_free(node.ancestry[:-1], name)
         identity = await call.parts.share_rights.identify(node)
-        key = f"file-{identity}" if identity else key_of(folder, name)
+        key = f"file-{identity}"
         log = await logs.find(key)
         if log is None:
             await _begin(call, key, node, identity)
         elif log.state.has_ended:
             await logs.remove(log)
-        elif (
-            (identity or log.head.name == name)
-            and log.state.is_about(node.attributes)
-            and await _note_present(call, log)
-        ):
+        elif log.state.is_about(node.attributes) and await _note_present(call, log):
             origin.note_read(node.inode)
             memory_budget.take(8 * len(log.state.text))
             return Joined(f"{key}.{log.head.id}", log.state.number, log.state.text)
@@ -199,9 +193,6 @@ async def _begin(call: Call, key: str, node: Node, identity: int) -> None:
     file, found = await read_text(call.files(caller), node.inode)
     if found is None:
         text = f"Only text of up to {TEXT_MAX_BYTES >> 20} MiB in one encoding can be edited here."
-        raise WebError(415, "no_text", text, "Download it instead.")
-    if found[1].is_mixed and parts.client.level < MIXED_LINE_ENDS:
-        text = "The file has several kinds of line ends, which the editor would not keep."
         raise WebError(415, "no_text", text, "Download it instead.")
     head = Head(
         id=parts.env.random.token(16).hex(),
@@ -285,7 +276,7 @@ async def follow(call: Call) -> News:
         changes,
         *about,
         file_name=text_of(node.name),
-        cursors=cursors if _has_cursors(call) else None,
+        cursors=cursors,
     )
 
 
@@ -295,10 +286,6 @@ async def _is_renamed(call: Call, node: Node) -> bool:
     if shown is None:
         return False
     return shown != text_of(node.name) or not await call.finder.alike(node.directory, node.name)
-
-
-def _has_cursors(call: Call) -> bool:
-    return call.parts.client.level >= EVERY_DAY
 
 
 async def select(call: Call) -> None:
@@ -321,8 +308,7 @@ async def select(call: Call) -> None:
                 return None
         return Entry("present", call.began_ns, uid, page=selected.page, selection=selection)
 
-    if _has_cursors(call):
-        await log.append(entry)
+    await log.append(entry)
 
 
 async def _is_still_editor(call: Call, uid: int, node: Node) -> bool:

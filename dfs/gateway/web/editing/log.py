@@ -1,6 +1,6 @@
 """The log of one edited file, and the state that follows from it on every gateway.
 
-`edits/file-IDENTITY` is its `Head`; below level 9 that is `edits/FOLDER-DIGEST`. Head and entries
+`edits/file-IDENTITY` is its `Head`; before 0.10.0 that was `edits/FOLDER-DIGEST`. Head and entries
 lie in the file's shard (S8), and get its storage class if that is encrypted.
 
 The head is made exclusively, so all gateways begin with the same text. `edit-logs/ID/N` is the
@@ -117,8 +117,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One step of a log.
 
     typed      `uid` has made the change `steps`, the `serial`-th of that `page`
-    present    `uid` has the page open. From level 12 on it may name a `page`: that has its
-               `selection` there, or without one is closed. Older gateways ignore both
+    present    `uid` has the page open. It may name a `page`: that has its
+               `selection` there, or without one is closed
     saving     the file `stamp` has the text after the entry `upto`, and is about to get the name
     saved      it has got the name
     merged     the file was changed from elsewhere, by `steps`, and is `stamp` now

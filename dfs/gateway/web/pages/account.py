@@ -28,7 +28,6 @@ from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, page_for, provider_login, redirect
 from dfs.gateway.web.pages.login import new_password
-from dfs.gateway.web.sync.scope import require_level
 from dfs.http.connection import Response
 from dfs.sync.messages import device_code
 
@@ -227,7 +226,6 @@ async def offer_device(call: Call) -> Response:
 
 
 async def add_device(call: Call, form: Form) -> Response:
-    require_level(call)
     await credentials.add_device(call, *_device(form))
     return redirect("/account?done=device")
 
@@ -248,7 +246,6 @@ async def show_connecting(call: Call, **values: object) -> Response:
 
 async def connect_by_webdav(call: Call, form: Form) -> Response:
     """The password is a device's token, which cannot make further tokens."""
-    require_level(call)
     name = " ".join(form["name"].split())
     if not (0 < len(name) <= 100 and name.isprintable()):
         raise invalid("The device needs a name.", "Use up to 100 printable characters.")

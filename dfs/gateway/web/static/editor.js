@@ -36,7 +36,7 @@ class Editor {
   #trouble = "";
   #hasFailed = false;
   #isCopied = false;
-  /** @type {(import("./plain-field.js").Cursor & {page: string})[]|null} in `#agreed`; null from an older gateway */ #cursors = null;
+  /** @type {(import("./plain-field.js").Cursor & {page: string})[]|null} in `#agreed`; null until the gateway has sent them */ #cursors = null;
   #isSelecting = false;
   #closed = new AbortController();
 

@@ -305,7 +305,7 @@ async def _renew_folder(scope: Scope, make: MakeFolder) -> messages.Node:
     node.caller_for(CHANGE)
     identities = parts.share_rights.identities
     identity = (await identities.held_by(node.inode)).number
-    if identity or not identities.is_available:
+    if identity:
         async for share in parts.shares.each():
             if share.identity == identity if share.identity else share.inode == node.inode:
                 await parts.shares.remove(share)

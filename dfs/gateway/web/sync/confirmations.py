@@ -1,6 +1,6 @@
 """The files whose removal a person has confirmed on one device, for their other devices.
 
-`confirmed-removals/UID` has them (`dfs.gateway.web._confirmed_ids`), from the level `EVERY_DAY` on.
+`confirmed-removals/UID` has them (`dfs.gateway.web._confirmed_ids`).
 """
 
 from __future__ import annotations
@@ -13,14 +13,12 @@ from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.sync.scope import answer, body_of
 from dfs.http.connection import Response
 from dfs.sync import messages
-from dfs.upgrade.levels import EVERY_DAY
 
 
 async def confirm(call: Call) -> Response:
     name, parts = _document_name(call), call.parts
     ids = (await body_of(call, messages.Removals)).ids
-    if parts.client.level >= EVERY_DAY:
-        await _confirmed_ids.add(parts.confirmed_removals, name, ids, parts.client.now_ns())
+    await _confirmed_ids.add(parts.confirmed_removals, name, ids, parts.client.now_ns())
     return answer(None)
 
 

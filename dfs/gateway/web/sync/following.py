@@ -66,7 +66,7 @@ async def list_folders(call: Call) -> Response:
 
 
 async def _described(scope: Scope, node: Node) -> messages.Node:
-    """An encrypted folder below the top is left alone, also by older clients (E6)."""
+    """An encrypted folder below the top is left alone (E6)."""
     if node.is_folder and not node.is_away and await is_marked(scope.call.parts.client, node.inode):
         return replace(described(node), is_readable=False, is_encrypted=True)
     return described(node)
@@ -233,7 +233,7 @@ async def holders(call: Call) -> Response:
 async def _holder_of(scope: Scope, identity: int) -> Entry | None:
     identities = scope.call.parts.share_rights.identities
     with ignoring(Code.ERRNO):
-        holder = await identities.holder_of(identity) if identities.is_available else 0
+        holder = await identities.holder_of(identity)
         node = await scope.by_id(holder) if holder else None
         if node is not None and len(node.ancestry) > 1:
             folder = await scope.folder(node.ancestry[-2].attributes.inode)

@@ -32,7 +32,6 @@ from dfs.namespace import acls
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.shard_inodes import shard_of
 from dfs.sync import messages
-from dfs.upgrade.levels import SYNC
 
 T = TypeVar("T")
 
@@ -51,13 +50,6 @@ async def body_of(call: Call, kind: type[T]) -> T:
 def answer(value: object) -> Response:
     """Return the response with that value."""
     return Response(200, {"Content-Type": "application/msgpack"}, msgspec.msgpack.encode(value))
-
-
-def require_level(call: Call) -> None:
-    """Raise 409 until the cluster knows sync clients."""
-    if call.parts.client.level < SYNC:
-        text = "Syncing begins when all servers of the cluster run dfs 0.6.0."
-        raise WebError(409, "too_early", text, "Ask its operator.")
 
 
 def described(node: Node) -> messages.Node:
@@ -109,7 +101,6 @@ class Scope:
     @classmethod
     async def of(cls, call: Call, top: int) -> Scope:
         """Raises 404 `top_gone` unless the principal may list that folder."""
-        require_level(call)
         node = await reached(call.finder.by_id(top))
         if node is None or not node.is_folder or not node.right_to(LIST):
             text = "The synced folder is removed, or you may no longer read it."
@@ -121,7 +112,6 @@ class Scope:
     @classmethod
     async def for_waiting(cls, call: Call, top: int) -> Scope:
         """Like `of`, but `top` has the rights of shares only if it needs them to be listed."""
-        require_level(call)
         node = await reached(call.parts.finder_without_shares(call.principal).by_id(top))
         if node is None or not node.is_folder or not node.right_to(LIST):
             return await cls.of(call, top)

@@ -1,4 +1,4 @@
-"""The stamps of a synced folder that has volumes of other shards below it. From level 12 on.
+"""The stamps of a synced folder that has volumes of other shards below it.
 
 Each shard may be restored alone, so each that a request uses gets a stamp of the same name in its
 own `/.dfs-s3/drives` (S8). But a request may have to do without a shard. So the client's numbers
