@@ -6,15 +6,13 @@
     web-login.json                         a token of the web gateway
     answers.json                           what `changes` and `snapshot diff` printed
 
-Run as a program this makes such a file with any version of dfs, from a checkout that has a virtual
-environment of its own:
+Run as a program this makes such a file with the code of any commit of this repository:
 
-    python -m tests.stored.cluster CHECKOUT/.venv/bin/dfs tests/stored/NAME.tar.xz [MASTERS]
+    python -m tests.stored.cluster COMMIT
 
 A version that has snapshots also stores two of them, and files that share a chunk.
 One that has storage classes also stores a pack, an account and a feed, and has the last two files.
 One that has an audit trail also stores that, a link and a comment.
-With several masters the last one is ended before there are any files, so it lacks all changes.
 """
 
 from __future__ import annotations
@@ -23,27 +21,27 @@ import hashlib
 import json
 import os
 import re
-import select
-import signal
 import stat
-import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import urllib3
 
-from tests.local.ports import base_port
+from tests.shards.real import Sharded
+from tests.support.upgrades import has_risen
+from tests.whole.earlier import source_of
 
 HERE = Path(__file__).parent
 SERVERS = ("--masters", "1", "--chunkservers", "1")
 SNAPSHOTS = ("first", "second")
 DUMP, FACTS, LOGIN, ANSWERS = "state.dump", "facts.json", "web-login.json", "answers.json"
 HOME = "home/admin"  # of the account that `dfs local up --web` makes
+BASE_PORT = 10_000  # masters store addresses and call them later, so no test has these ports
 
 
 def unpack(name: str, root: Path) -> None:
@@ -56,6 +54,14 @@ def unpack(name: str, root: Path) -> None:
                 path.mkdir(exist_ok=True)
             else:
                 path.write_bytes(file.read())
+
+
+def open_archive(cluster: Sharded, name: str, *options: object) -> str:
+    """Start this release on that data, and wait for its level. Returns what `up` has printed."""
+    unpack(name, cluster.root)
+    printed = cluster.ok("up", *options)
+    cluster.until(lambda: has_risen(cluster))
+    return printed
 
 
 def facts(root: Path) -> dict[str, Any]:
@@ -166,51 +172,52 @@ def all_facts(mount: Path) -> dict[str, Any]:
     return found
 
 
-def end_process(root: Path, name: str) -> None:
-    pid = json.loads((root / "run" / f"{name}.json").read_text())["pid"]
-    process = os.pidfd_open(pid)
-    signal.pidfd_send_signal(process, signal.SIGTERM)
-    select.select([process], [], [])
+def store(root: Path, target: Path, names: Iterable[str]) -> None:
+    """Put those files and directories of the root into an archive."""
+    with tarfile.open(target, "w:xz", preset=9) as archive:
+        for name in names:
+            archive.add(root / name, name)
 
 
-def make(dfs: str, target: Path, masters: int = 1) -> None:
-    """Have that program make a cluster, and keep what it has stored."""
-    states = [f"master-{id}/state.mdb" for id in range(1, masters + 1)]
-    with tempfile.TemporaryDirectory() as directory:
-        root, mount = Path(directory, "root"), Path(directory, "mnt")
+@contextmanager
+def made_by(commit: str) -> Iterator[Sharded]:
+    """A cluster that will run the code of that commit."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        cluster = Sharded(Path(directory))
+        cluster.source, cluster.base_port = source_of(commit, Path(directory, "source")), BASE_PORT
+        try:
+            yield cluster
+        finally:
+            cluster("down", "--force")
 
-        def run(*words: str | Path) -> str:
-            return subprocess.check_output([dfs, *words], text=True)
+
+def make(commit: str) -> None:
+    """Have the code of that commit make a cluster, and keep what it has stored."""
+    with made_by(commit) as cluster:
+        root, mount, ask = cluster.root, cluster.mount, cluster.run
 
         def has(command: str) -> bool:
-            return subprocess.run([dfs, command, "--help"], capture_output=True).returncode == 0
+            return cluster.dfs(command, "--help").returncode == 0
 
-        ask, more = partial(run, "--config", root / "client.toml"), has("class")
-        ports = ("--base-port", str(base_port()))
-        servers = ("--masters", str(masters), "--chunkservers", "1", *["--web"] * more)
-        printed = run("local", "up", "--root", root, "--mount", mount, *servers, *ports)
-        try:
-            if masters > 1:
-                end_process(root, f"master-{masters}")
-            fill(mount)
-            if has("audit"):
-                end_process(root, "search-1")  # it would go on writing after the facts are taken
-                ask("audit", "on")
-                link_and_comment(web_api(root, printed))
-            cursor = pack_and_follow(mount, ask) if more else ""
-            if has("snapshot"):
-                share(mount, ask)
-            (root / FACTS).write_text(json.dumps(all_facts(mount), indent=1))
-            run("sync", mount)
-            if more:
-                (root / ANSWERS).write_text(json.dumps(answers(ask, cursor), indent=1))
-            ask("meta", "dump", root / DUMP)
-        finally:
-            run("local", "down", "--root", root)
-        with tarfile.open(target, "w:xz", preset=9) as archive:
-            for name in (*states, "chunkserver-1", DUMP, FACTS, *[LOGIN, ANSWERS] * more):
-                archive.add(root / name, name)
+        more = has("class")
+        printed = cluster.ok("up", "--mount", mount, *SERVERS, *["--web"] * more)
+        fill(mount)
+        if has("audit"):
+            cluster.stop("search", 1)  # it would go on writing after the facts are taken
+            ask("audit", "on")
+            link_and_comment(web_api(root, printed))
+        cursor = pack_and_follow(mount, ask) if more else ""
+        if has("snapshot"):
+            share(mount, ask)
+        (root / FACTS).write_text(json.dumps(all_facts(mount), indent=1))
+        ask("sync", mount)
+        if more:
+            (root / ANSWERS).write_text(json.dumps(answers(ask, cursor), indent=1))
+        ask("meta", "dump", root / DUMP)
+        cluster.ok("down")
+        names = "master-1/state.mdb", "chunkserver-1", DUMP, FACTS, *[LOGIN, ANSWERS] * more
+        store(root, HERE / f"{commit}.tar.xz", names)
 
 
 if __name__ == "__main__":
-    make(sys.argv[1], Path(sys.argv[2]), *map(int, sys.argv[3:]))
+    make(sys.argv[1])

@@ -3,16 +3,15 @@
 import json
 import os
 
-import boto3
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
 
-from dfs.upgrade.levels import ACCESS_RULES
 from tests.gateway.s3.conftest import refused
-from tests.shards.real import Sharded
 from tests.stored.cluster import SERVERS, unpack
+from tests.stored.services import create_key, s3_client
 from tests.support.s3_keys import policy_of, statement
+from tests.support.upgrades import stop_and_upgrade
 from tests.whole.earlier import source_of
 
 pytestmark = [
@@ -20,24 +19,11 @@ pytestmark = [
     pytest.mark.long(covered_by="access/test_buckets.py"),
     pytest.mark.timeout(600),
 ]
-RELEASE, UID = "251c461a", 4711
+RELEASE = "251c461a"
 DENIED = (403, "AccessDenied")
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
-
-
 def test_the_upgrade_closes_leaks_and_names_what_needs_attention(cluster, tmp_path):
-    def client(service, *key, **options):
-        (address,) = [one["address"] for one in cluster.processes(0) if one["role"] == "s3"]
-        session = boto3.Session(*key, region_name="us-east-1")
-        return session.client(service, endpoint_url=f"http://{address}", **options)
-
     def others_may(bucket):
         return (cluster.mount / "s3" / bucket).stat().st_mode & 0o7
 
@@ -47,12 +33,9 @@ def test_the_upgrade_closes_leaks_and_names_what_needs_attention(cluster, tmp_pa
     unpack(RELEASE, cluster.root)
     cluster.source = source_of(RELEASE, tmp_path / "earlier")
     cluster.ok("up", *SERVERS, "--s3", "--mount", cluster.mount)
-    made = cluster.json("s3", "key", "create", "--uid", UID)
-    key = made["access_key"], made["secret_key"]
-    zoe, stranger = (
-        client("s3", *key),
-        client("s3", "-", "-", config=Config(signature_version=UNSIGNED)),
-    )
+    key = create_key(cluster)
+    zoe = s3_client(cluster, *key)
+    stranger = s3_client(cluster, "-", "-", config=Config(signature_version=UNSIGNED))
     slip = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resources": "x"}
     policies = {
         "star": statement("s3:*", "star/*", Principal={"AWS": "arn:aws:iam::*:user/bob"}),
@@ -66,17 +49,13 @@ def test_the_upgrade_closes_leaks_and_names_what_needs_attention(cluster, tmp_pa
         if one:
             zoe.put_bucket_policy(Bucket=bucket, Policy=policy_of(one))
     role = {"RoleArn": "arn:aws:iam:::role/dfs", "RoleSessionName": "job"}
-    issued = client("sts", *key).assume_role(**role)["Credentials"]
-    temporary = client(
-        "s3", issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"]
+    issued = s3_client(cluster, *key, service="sts").assume_role(**role)["Credentials"]
+    temporary = s3_client(
+        cluster, issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"]
     )
     assert [others_may(bucket) for bucket in policies] == [0o7, 0o5, 0o5, 0]
 
-    cluster.source = None
-    assert "0.20.0" in cluster.refusal("s3", "key", "revoke", issued["AccessKeyId"])
-    for process in ("chunkserver", "master", "s3"):
-        cluster.replace(process, 1, None)
-    cluster.until(lambda: cluster.overview()["leader"]["level"] >= ACCESS_RULES)
+    stop_and_upgrade(cluster)
     cluster.until(lambda: [others_may(bucket) for bucket in policies] == [0, 0, 0, 0])
     cluster.until(lambda: "BUCKET_POLICY_UNCLEAR" in status())
     assert refused(stranger.get_object, Bucket="slip", Key="k") == DENIED

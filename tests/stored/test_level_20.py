@@ -9,11 +9,12 @@ from dfs import config
 from dfs.client import open_client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Keep, SetAttributes, Unlink
+from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import ONE_QUOTA_RECORD, READ_ONLY_TRASH
-from tests.shards.real import Sharded
+from master.state.trash import LEAST_REMOVED_NS
 from tests.stored.cluster import SERVERS, facts, fill
+from tests.support.mounted_trash import until_kept
+from tests.support.upgrades import stop_and_upgrade
 from tests.whole.earlier import source_of
 
 pytestmark = [
@@ -25,14 +26,6 @@ AT_LEVEL_19 = "931cfc02"
 REMOVED = b"this was in the trash\n" * 5000
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
-
-
 def with_client(cluster, work, *arguments):
     async def main():
         settings = config.load(config.Client, str(cluster.root / "client.toml"))
@@ -40,13 +33,6 @@ def with_client(cluster, work, *arguments):
             return await work(client, *arguments)
 
     return trio.run(main)
-
-
-async def discard(client, name):
-    """Put a file into the trash, however young it is. Returns its inode."""
-    inode = (await client.lookup(client.root_inode, name)).inode
-    await client.perform(Unlink(client.root_inode, name, ROOT, keep=Keep.ALONE))
-    return inode
 
 
 async def errno_of_chmod(client, inode, mode):
@@ -68,29 +54,25 @@ def records_of_new_quota(cluster, name):
 
 
 def test_it_opens_whole_and_then_protects_the_trash_and_audits_a_quota_once(cluster, tmp_path):
-    def level():
-        return cluster.overview()["leader"]["level"]
-
     def stored():
         listings = cluster.json("quota", "list"), cluster.json("trash", "list", "/")
         return facts(mount / "old"), *listings
 
     mount, cluster.source = cluster.mount, source_of(AT_LEVEL_19, tmp_path / "earlier")
     cluster.ok("up", *SERVERS, "--mount", mount)
-    assert level() == READ_ONLY_TRASH - 1
+    assert cluster.json("status")["leader"]["level"] == 19
     cluster.run("audit", "on")
     assert len(records_of_new_quota(cluster, "old").splitlines()) == 2
     fill(mount / "old")
     (mount / "removed").write_bytes(REMOVED)
+    (mount / "removed").chmod(0o640)
     cluster.run("sync", mount)
-    inode = with_client(cluster, discard, b"removed")
-    assert with_client(cluster, errno_of_chmod, inode, 0o640) == 0
+    inode = (mount / "removed").stat().st_ino
+    until_kept(cluster, mount, LEAST_REMOVED_NS)
+    (mount / "removed").unlink()
     before, trail = stored(), cluster.run("audit", "show", "--json")
-    cluster.ok("down")
 
-    cluster.source = None
-    cluster.ok("up", "--mount", mount)
-    cluster.until(lambda: level() >= max(READ_ONLY_TRASH, ONE_QUOTA_RECORD))
+    stop_and_upgrade(cluster)
     assert stored() == before
     assert cluster.run("audit", "show", "--json").startswith(trail)
 

@@ -6,8 +6,6 @@ import shutil
 
 import pytest
 
-from dfs.upgrade.levels import DUMP_CHANGES
-from tests.shards.real import Sharded
 from tests.stored.cluster import facts, fill
 from tests.support.lost_masters import go_on, kill_masters, wipe
 from tests.whole.earlier import source_of
@@ -21,18 +19,10 @@ AT_LEVEL_20 = "45c6e238"
 LIMITS = "\n[limits]\nsnapshot_interval_s = 5\ndump_delay_max_s = 3000\n"
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
-
-
 def test_it_opens_whole_and_comes_back_from_a_file_of_changes(cluster, tmp_path):
     mount, cluster.source = cluster.mount, source_of(AT_LEVEL_20, tmp_path / "earlier")
     cluster.ok("up", "--mount", mount)
-    assert cluster.overview()["leader"]["level"] == DUMP_CHANGES - 1
+    assert cluster.json("status")["leader"]["level"] == 20
     fill(mount / "old")
     for number in range(3200):  # their dump is continued for twelve intervals
         (mount / f"small-{number}").write_bytes(os.urandom(15_000))

@@ -1,4 +1,4 @@
-"""Renames between quotas and moves of volumes, with data and processes of 0.13.0."""
+"""Renames between quotas and moves of volumes, with data that 0.13.0 has stored."""
 
 import errno
 import json
@@ -6,10 +6,7 @@ import json
 import pytest
 
 from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import QUOTA_RENAMES
-from tests.shards.real import Sharded
-from tests.stored.cluster import FACTS, HOME, SERVERS, all_facts, facts, fill, unpack, web_api
-from tests.whole.earlier import source_of
+from tests.stored.cluster import FACTS, HOME, SERVERS, all_facts, facts, open_archive, web_api
 
 pytestmark = [
     pytest.mark.mount,
@@ -23,18 +20,6 @@ pytestmark = [
     pytest.mark.timeout(900),
 ]
 RELEASE = "d2be394d"
-
-
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
-
-
-def level(cluster, shard=0):
-    return cluster.overview("--shard", shard)["leader"]["level"]
 
 
 def inodes(top):
@@ -60,10 +45,10 @@ def must_move(cluster, volume, shard):
 
 
 def test_stored_files_are_renamed_between_quotas_and_move_with_their_link_and_comment(cluster):
-    unpack(RELEASE, cluster.root)
     mount, home = cluster.mount, cluster.mount / HOME
-    call = web_api(cluster.root, cluster.ok("up", *SERVERS, "--web", "--mount", mount))
-    cluster.until(lambda: level(cluster) >= QUOTA_RENAMES)
+    call = web_api(
+        cluster.root, open_archive(cluster, RELEASE, *SERVERS, "--web", "--mount", mount)
+    )
     cluster.run("quota", "set", f"/{HOME}", "--bytes", "1G")
     must_refuse(mount / "d", home / "d")  # a hard link would stay behind
     for name in ("second name", "small", "clone", "link"):
@@ -79,30 +64,4 @@ def test_stored_files_are_renamed_between_quotas_and_move_with_their_link_and_co
     assert len(call("GET", f"/files/{id}/comments")["comments"]) == 1
     stored, now = json.loads((cluster.root / FACTS).read_text()), all_facts(mount)
     assert all(now[path] == stored[path] for path in stored if path.startswith(".snapshots/"))
-    cluster.run("fsck", "--deep")
-
-
-def test_both_work_while_a_cluster_of_two_shards_is_upgraded(cluster, tmp_path):
-    cluster.source = source_of(RELEASE, tmp_path / "earlier")
-    cluster.ok("up", *SERVERS, "--shards", 2, "--mount", cluster.mount)
-    cluster.run("volume", "create", "/v", "--shard", 0)
-    for name in ("old", "new"):
-        (cluster.mount / "v" / name).mkdir()
-        cluster.run("quota", "set", f"/v/{name}", "--bytes", "1G")
-    old, new = cluster.mount / "v/old/tree", cluster.mount / "v/new/tree"
-    fill(old)
-
-    for role in ("chunkserver", "master"):
-        cluster.replace(role, 1, None)
-    cluster.until(lambda: level(cluster) >= QUOTA_RENAMES)
-    must_refuse(old, new)  # the mount is still old
-    cluster.stop("mount", 1)
-    cluster.until(lambda: cluster("up").returncode == 0)
-    must_rename(old, new)
-
-    assert level(cluster, shard=1) < QUOTA_RENAMES
-    must_move(cluster, "v", 1)
-    must_refuse(new, old)  # its masters are old now
-    must_move(cluster, "v", 0)
-    must_rename(new, old)
     cluster.run("fsck", "--deep")

@@ -1,24 +1,13 @@
-"""Rewinding to a snapshot that 0.13.0 has stored, while its processes are replaced."""
+"""Rewinding to a snapshot that 0.13.0 has stored."""
 
 import shutil
 
 import pytest
 
-from dfs.upgrade.levels import REWIND
-from tests.shards.real import Sharded
-from tests.stored.cluster import SERVERS, SNAPSHOTS, facts, unpack
-from tests.whole.earlier import source_of
+from tests.stored.cluster import SERVERS, SNAPSHOTS, facts, open_archive
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
 RELEASE = "d2be394d"
-
-
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
 
 
 def rewound_facts(top):
@@ -31,20 +20,12 @@ def rewound_facts(top):
 
 
 @pytest.mark.long(covered_by=("test_versions.py", "rewind/test_bad_day.py"))
-def test_a_stored_snapshot_is_reached_once_the_servers_are_upgraded(cluster, tmp_path):
-    unpack(RELEASE, cluster.root)
-    cluster.source, mount = source_of(RELEASE, tmp_path / "earlier"), cluster.mount
-    cluster.ok("up", *SERVERS, "--mount", mount)
-    cluster.source, command = None, ("rewind", "/", "--to", SNAPSHOTS[0], "--yes")
+def test_a_stored_snapshot_is_reached(cluster):
+    mount = cluster.mount
+    open_archive(cluster, RELEASE, *SERVERS, "--mount", mount)
     shutil.rmtree(mount / "d")
     (mount / "small").write_text("noise")
-    assert "needs dfs 0.19.0" in cluster.attempt(*command).stderr
-
-    for role in ("chunkserver", "master"):
-        cluster.replace(role, 1, None)
-    cluster.until(lambda: cluster.overview()["leader"]["level"] >= REWIND)
-    with (mount / "small").open():  # the old mount cannot say that it only reads
-        cluster.until(lambda: "small is open" in cluster.attempt(*command, "--dry-run").stderr)
+    command = "rewind", "/", "--to", SNAPSHOTS[0], "--yes"
     cluster.until(lambda: cluster.attempt(*command).returncode == 0)
     assert rewound_facts(mount) == rewound_facts(mount / ".snapshots" / SNAPSHOTS[0])
     schedules = cluster.json("snapshot", "schedule")

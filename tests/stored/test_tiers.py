@@ -1,11 +1,10 @@
-"""Two-way tiers in a cluster that 0.13.0 has made, with its mount and its commands."""
+"""Two-way tiers in a cluster that 0.13.0 has made."""
 
 import pytest
 
-from dfs.upgrade.levels import TWO_WAY_TIERS
-from tests.shards.real import Sharded
 from tests.stored.cluster import SERVERS
 from tests.support.sim_packs import text
+from tests.support.upgrades import stop_and_upgrade
 from tests.whole.earlier import source_of
 
 pytestmark = [
@@ -19,44 +18,27 @@ RELEASE = "d2be394d"
 DATA = text(1, 200_000)
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    made = Sharded(tmp_path)
-    yield made
-    made.source = None
-    made("down", "--force", "--purge", "--yes")
-
-
-def test_an_old_mount_changes_a_cold_file_and_brings_it_back(cluster, tmp_path):
+def test_files_return_that_became_cold_before_and_after_the_upgrade(cluster, tmp_path):
     def place_of(name: str) -> tuple[str, str | None]:
         [found] = cluster.json("class", "list", f"/tiers/{name}")
         return found["class"], found.get("moved_from")
 
-    earlier, folder = source_of(RELEASE, tmp_path / "earlier"), cluster.mount / "tiers"
-    cluster.source = earlier
+    cluster.source, folder = source_of(RELEASE, tmp_path / "earlier"), cluster.mount / "tiers"
     cluster.ok("up", *SERVERS, "--mount", cluster.mount)
     cluster.run("class", "create", "slow")
     cluster.run("class", "create", "fast", "--then", "slow", "--idle", "2s")
     folder.mkdir()
     cluster.run("class", "set", "fast", "/tiers")
     (folder / "before").write_bytes(DATA)
-    cluster.source = None
     cluster.until(lambda: place_of("before") == ("slow", None))
-    assert "dfs 0.19.0" in cluster.attempt("class", "change", "fast", "--return").stderr
 
-    for role in ("chunkserver", "master"):
-        cluster.replace(role, 1, None)
-    cluster.until(lambda: cluster.overview()["leader"]["level"] >= TWO_WAY_TIERS)
+    stop_and_upgrade(cluster)
     (folder / "f").write_bytes(DATA)
     cluster.until(lambda: place_of("f") == ("slow", "fast"))
     cluster.sh("printf more >>f && chmod 600 f && mv f g && sync g", folder)
     assert place_of("g") == ("slow", "fast")
 
     cluster.run("class", "change", "fast", "--idle", "60s", "--return")
-    cluster.source = earlier
-    cluster.run("class", "change", "fast", "--after", "2d")
-    cluster.run("usage")
-    cluster.source = None
 
     def is_back_after_reading(name: str) -> bool:
         assert [(folder / one).read_bytes() for one in ("before", "g")] == [DATA, DATA + b"more"]

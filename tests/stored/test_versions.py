@@ -20,7 +20,7 @@ from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import SYNC
+from dfs.upgrade.levels import HIGHEST
 from master.backup import actions, refounding
 from master.backup import format as dump
 from master.backup.dumps import reading
@@ -28,6 +28,7 @@ from master.backup.opening import open_store
 from tests.chunkserver.cluster import chunkserver_config
 from tests.drive.laptops import Laptop, files_below
 from tests.local.driver import Local
+from tests.marks import always
 from tests.stored.cluster import (
     ANSWERS,
     DUMP,
@@ -45,6 +46,8 @@ from tests.support.stored_files import files
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
 KNOWN = (
     "a64cc6b",
+    "3aaf5fb2",
+    "07e69c4f",
     "d035de81",
     "af3eaa97",
     "5ecd03a9",
@@ -55,7 +58,14 @@ KNOWN = (
     "e21d43be",
     "d2be394d",
     "5612b385",
+    "79221a39",
+    "5c1be7c0",
+    "ffe11a7f",
+    "030e946e",
     "251c461a",
+    "931cfc02",
+    "45c6e238",
+    "d6973cec",
 )
 
 
@@ -135,10 +145,13 @@ def test_a_local_cluster_of_another_version_is_not_started(local: Local) -> None
 
 
 @pytest.mark.mount
-@pytest.mark.parametrize("version", KNOWN)
+@pytest.mark.parametrize(
+    "version", always(KNOWN, "a64cc6b", "d035de81", "d2be394d", "251c461a", "d6973cec")
+)
 def test_what_an_earlier_release_wrote_is_read_as_it_was(local: Local, version: str) -> None:
     unpack(version, local.root)
     local.ok("up", *SERVERS, "--mount", local.mount)
+    local.until(lambda: told(local, "status", "--json")["leader"]["level"] == HIGHEST)
     stored = json.loads((local.root / FACTS).read_text())
     assert all_facts(local.mount) == stored
     (local.mount / "small").write_bytes(b"changed")
@@ -173,7 +186,7 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
     unpack("af3eaa97", local.root)
     then, login = (json.loads((local.root / name).read_text()) for name in (ANSWERS, LOGIN))
     local.ok("up", *SERVERS, "--mount", local.mount)
-    local.until(lambda: told(local, "status", "--json")["leader"]["level"] >= SYNC)
+    local.until(lambda: told(local, "status", "--json")["leader"]["level"] == HIGHEST)
 
     old = told(local, "snapshot", "list", "--json")
     added = {"cursor": None, "erased_ns": None, "occasion": None}

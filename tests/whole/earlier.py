@@ -1,4 +1,4 @@
-"""A running cluster in the hands of two releases: nodes are replaced.
+"""A local cluster that runs the code of an earlier release, or of this one.
 
 The earlier release is a copy of its commit, from the history of this repository. It runs with the
 interpreter and the libraries of this one.
@@ -68,8 +68,10 @@ class Cluster(Local):
         return output
 
     def _has_its_level(self) -> bool:
-        leader = self.overview()["leader"]
-        return bool(leader["level"] >= leader["release"]["level"])
+        """Asks with the cluster's own release, since it may be too old for this one's commands."""
+        done = self.dfs("--config", self.root / "client.toml", "status", "--json")
+        leader = json.loads(done.stdout)["leader"]
+        return bool("level" not in leader or leader["level"] >= leader["release"]["level"])
 
     def replace(self, role: str, id: int, source: Path | None) -> None:
         """Stop that process in order, and start it with another release's code."""

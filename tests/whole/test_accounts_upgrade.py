@@ -1,4 +1,4 @@
-"""Keys and a running S3 gateway of an earlier release follow the accounts of this one."""
+"""S3 keys of the releases before accounts follow the accounts of this one."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.gateway.s3.conftest import Site, refused, start_gateway
-from tests.support.upgrades import EARLIER, LATER
+from tests.gateway.s3.conftest import Site, refused
+from tests.support.upgrades import stop_and_upgrade
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(400)]
 
 
-@pytest.fixture(params=[EARLIER, LATER])
+@pytest.fixture(params=["a64cc6b", "3aaf5fb2"])
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
-    """An old cluster with old keys and an old gateway. The second gateway and commands are new."""
+    """An upgraded cluster with the keys and a bucket of 0.1 or 0.2.0."""
     cluster = Cluster(tmp_path)
     cluster.source = source_of(request.param, tmp_path / "earlier")
     with ExitStack() as stack:
@@ -34,11 +34,7 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
             made.keys[name] = told["access_key"], told["secret_key"]
         made.client("Ann A").create_bucket(Bucket="old")
         made.client("Ann A").put_object(Bucket="old", Key="k", Body=b"data")
-        cluster.source = None
-        gateway, endpoint = start_gateway(cluster)
-        stack.callback(gateway.wait)
-        stack.callback(gateway.terminate)
-        made.endpoints.append(endpoint)
+        stop_and_upgrade(cluster)
         yield made
 
 
@@ -51,10 +47,10 @@ def status_of(url: str) -> int:
             return error.code
 
 
-@pytest.mark.long(covered_by=("test_web_upgrade.py", "gateway/s3/test_repeated_reads.py"))
-def test_old_and_new_gateways_follow_an_account(site: Site) -> None:
+@pytest.mark.long(covered_by=("stored/test_services.py", "gateway/s3/test_repeated_reads.py"))
+def test_an_old_key_follows_its_new_account(site: Site) -> None:
     place = {"Bucket": "old", "Key": "k"}
-    anns = [site.client("Ann A", at, signature_version=v) for at in (0, 1) for v in ("s3", "s3v4")]
+    anns = [site.client("Ann A", signature_version=v) for v in ("s3", "s3v4")]
     urls = [ann.generate_presigned_url("get_object", place) for ann in anns]
 
     def all_work_as(name: str) -> None:
@@ -80,5 +76,4 @@ def test_old_and_new_gateways_follow_an_account(site: Site) -> None:
     all_work_as("anne")
     site.dfs("user", "delete", "anne")
     none_works()
-    for at in (0, 1):  # Bob has no account
-        assert site.client("Bob B", at).list_buckets()["Owner"]["DisplayName"] == "Bob B"
+    assert site.client("Bob B").list_buckets()["Owner"]["DisplayName"] == "Bob B"  # no account
