@@ -136,7 +136,7 @@ def test_a_group_that_only_an_acl_names_counts_as_well(contained: MountProcess) 
 
 def test_umount_ends_the_mount_and_waits_for_no_other_process(contained: MountProcess) -> None:
     (contained.mountpoint / "f").touch()
-    command = "from fuse.command import umount; umount()"
+    command = "from fuse.unmounting import umount; umount()"
     ended = subprocess.run(
         [sys.executable, "-c", command, str(contained.mountpoint)],
         capture_output=True,

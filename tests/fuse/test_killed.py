@@ -108,7 +108,7 @@ def test_who_syncs_a_mount_is_told_what_he_waits_for_and_may_give_up(tmp_path: P
         client.silence.has_come = True
 
         def sync() -> tuple[str, int]:
-            words = [sys.executable, "-c", "from fuse.command import sync; sync()", place]
+            words = [sys.executable, "-c", "from fuse.unmounting import sync; sync()", place]
             with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as program:
                 assert program.stderr is not None
                 told = program.stderr.readline()

@@ -352,7 +352,7 @@ def test_umount_tells_that_another_mount_namespace_keeps_the_mount(
     ) as keeper:
         assert keeper.stdout is not None
         keeper.stdout.readline()
-        command = [sys.executable, "-c", "from fuse.command import umount; umount()", str(place)]
+        command = [sys.executable, "-c", "from fuse.unmounting import umount; umount()", str(place)]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as ending:
             assert ending.stderr is not None
             line = ending.stderr.readline()

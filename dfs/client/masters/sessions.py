@@ -163,7 +163,6 @@ class Sessions:
         self.lacks_host_pids = False  # likewise
         self.rescue_folders: Callable[[], tuple[str, ...]] = tuple  # likewise
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
-        self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
         self.on_rate_limits: Callable[[], None] = lambda: None
         self.on_credit: Callable[[int | None], None] = lambda _: None  # as in `Registered`
@@ -627,7 +626,6 @@ class Sessions:
         self.on_unreached(registered.unreached)
         self.cleaning = registered.cleaning
         self.on_cleaning(self.cleaning)
-        self.leader_passes_sizes = registered.passes_sizes
         self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions
 
