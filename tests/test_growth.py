@@ -1,4 +1,4 @@
-"""The manual's list of all that grows has each table, kind of row and kind of record."""
+"""The list of all that grows has each table, kind of row and kind of record."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from master.store import RAFT_TABLES
 from master.tables import STATE_TABLES
 from tests.house import ROOT
 
-PAGE = (ROOT / "docs/operate/growth.md").read_text()
+PAGE = (ROOT / "tests/lists/growth.md").read_text()
 KEY_PREFIX = re.compile(rb"[a-z]{3,}( [a-z]+)? ?")
 
 
