@@ -3,7 +3,8 @@
 A snapshot keeps the permissions of its time, so that a restore brings them back. They are one
 condition, and `as_now` adds the other. Every way into a snapshot passes each file and directory on
 its path through it. An inode that still has its name is judged by its present row. Any other is
-judged by the leader, with the check that also serves the trash (`master.history._private`).
+judged by the leader, with the check that also serves the trash (`master.history._private`). So what
+lies in a directory relies on the check of the way to it, which even its owner has to pass.
 
 The present is read under ordinary leases, so a `chmod` counts as soon as it has returned.
 """
@@ -86,7 +87,7 @@ async def _kept_permissions(client: Client, caller: Credentials, then: Attribute
     if named is not None and named.inode == inode:
         return _allowed_by(named, caller)
     now = await _unless_gone(client.attributes(inode))
-    if now and caller.uid == now.uid:
+    if now and caller.uid == now.uid and not stat.S_ISDIR(now.mode):
         return READ | EXECUTE
     kept = _allowed_by(now, caller) if now else READ | EXECUTE
     if (await client.client_of(inode)).level >= CLOSED_PAST:

@@ -114,11 +114,17 @@ class Line:
         self.seen: dict[int, int] = {}
 
     def is_open(self, want: int) -> bool:
-        """Whether the caller owns the inode, or has the permission for it and all its heirs."""
+        """Whether the caller owns the file, or has the permission for the inode and all its heirs.
+
+        A directory's answer also serves the files of others in it. So owning it is enough only if
+        it cannot be followed, and then those that have left with it are untraced themselves.
+        """
         earlier = self._earlier
         fate = fates.find(self._tables, earlier.inode)
         own = find_inode(self._tables, earlier.inode) or (fate and fate.own)
-        if self._caller.uid == (own or earlier).uid:
+        if self._caller.uid == (own or earlier).uid and (
+            not stat.S_ISDIR(earlier.mode) or self._is_untraced(earlier.inode, fate)
+        ):
             return True
         if own and not still_allows(own, self._caller, want):
             return False
@@ -173,12 +179,16 @@ class Line:
         for vacancy in fate.vacancies if fate else ():
             due += self._steps_at(vacancy, step.want)
         if inode is None or not inode.nlink:
-            return fate is None or fate.left != Left.UNTRACED
+            return not self._is_untraced(step.inode, fate)
         # If a save has passed it over, its other names are only backups.
         is_backup = fate is not None and fate.left in (Left.REPLACED, Left.DELETED)
         if step.is_reached:
             return still_allows(inode, self._caller, step.want)
         return (is_backup and not inode.parent) or self._reaches(inode, fate)
+
+    def _is_untraced(self, number: int, fate: Fate | None) -> bool:
+        inode = find_inode(self._tables, number)
+        return fate is not None and fate.left == Left.UNTRACED and not (inode and inode.nlink)
 
     def _steps_at(self, vacancy: Vacancy, want: int) -> Iterator[_Step]:
         """Yield the present holder of a name, and the directory, which may be gone too."""

@@ -9,6 +9,7 @@ import pytest
 from dfs.client import past, snapshots
 from dfs.client.trash import TrashCan
 from dfs.messages.common import ROOT
+from dfs.messages.operations import RemoveDirectory, SetAttributes
 from dfs.namespace.records import key
 from master.leases.dry_run import Scratch
 from master.state.erasure.commands import DropTraces
@@ -105,6 +106,30 @@ async def test_closing_a_folder_closes_the_past_of_a_file_that_has_left_it(rig, 
     assert await document.is_in_snapshot_for(ANN)
     await rig.chmod(closed, 0o755)
     assert await document.is_in_snapshot_for(BOB)
+
+
+@pytest.mark.parametrize("case", ["owned then", "given later", "removed", "old leader"])
+@simulated
+async def test_owning_a_folder_does_not_open_the_way_to_it(rig, monkeypatch, case):
+    if case == "old leader":
+        monkeypatch.setattr(past, "CLOSED_PAST", 1000)
+    for folder in ("/top", "/top/d", "/top/other"):
+        await rig.site.folder(ANN, folder)
+    await rig.site.put(ANN, "/top/d/f", b"secret")
+    giving = SetAttributes((await rig.find("/top/d")).inode, ROOT, uid=BOB.uid)
+    if case != "given later":
+        await rig.client.perform(giving)
+    await snapshots.create(rig.client, b"then")
+    await rig.client.perform(giving)
+    await rig.move("/top/d", "/top/other/d")
+    if case == "removed":
+        await steps.unlink(rig, "/top/other/d/f")
+        await rig.client.perform(RemoveDirectory((await rig.find("/top/other")).inode, b"d", ROOT))
+        await purge(rig)
+    for mode in (0o700, 0o755):
+        await rig.chmod("/top/other", mode)
+        assert await steps.reads(rig, BOB, "/.snapshots/then/top/d/f") == (mode == 0o755)
+        assert await steps.reads(rig, ANN, "/.snapshots/then/top/d/f")
 
 
 @simulated
