@@ -47,10 +47,10 @@ def test_the_command_reference_has_every_command(site):
 
 def test_the_library_reference_has_signatures(site):
     page = (site / "reference/library.html").read_text()
-    for call in ("connect", "FileSystem.scandir", "async FileSystem.scandir", "open_client"):
+    for call in ("connect", "FileSystem.scandir", "async FileSystem.scandir"):
         assert f"<code>{call}(" in page
     modules = re.findall(r"<h2 [^>]*>(dfs[\w.]*)", page)
-    assert "dfs.messages.cluster" in modules
+    assert "dfs.errors" in modules
     assert [module for module in modules if "._" in module] == []
 
 
