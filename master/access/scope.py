@@ -21,12 +21,13 @@ from dfs.lru import LruCache
 from dfs.messages.common import Credentials
 from dfs.messages.credentials import Credential
 from dfs.namespace import rights
-from dfs.namespace.permissions import EXECUTE
+from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.snapshot_inodes import SNAPSHOTS, is_history, is_link, is_listing, present_of
 from dfs.namespace.tables import INODES, Readable
+from master.history._private import Earlier, Line
 from master.state import (
     credentials,
     name_index,
@@ -131,10 +132,26 @@ class Scope:
 
     def may_read(self, inode: Inode) -> bool:
         """In a snapshot this also takes the permission of the present, like `permits`."""
-        return all(rights.may_read_data(self.credential, one) for one in self._states(inode))
+        may = all(rights.may_read_data(self.credential, one) for one in self._states(inode))
+        return may and any(self._may_follow(inode, want) for want in (READ, EXECUTE))
 
     def permits(self, inode: Inode, want: int) -> bool:
-        return all(rights.permits(self.credential, one, want) for one in self._states(inode))
+        may = all(rights.permits(self.credential, one, want) for one in self._states(inode))
+        return may and self._may_follow(inode, want)
+
+    def _may_follow(self, inode: Inode, want: int) -> bool:
+        """Whether what has become of an inode of a snapshot is open to the credential.
+
+        Clients check that, too (`dfs.client.past`), but a modified one would not.
+        """
+        number, user = inode.number, self.credential.user
+        if not (self.limits_users and is_history(number)) or is_link(number) or is_listing(number):
+            return True
+        present = present_of(number)
+        if (now := find_inode(self.tables, present)) and now.nlink:
+            return self._has_path(now)
+        earlier = Earlier(present, inode.mode, inode.uid, present, b"", inode.ctime_ns)
+        return user is None or Line(self.tables, user, earlier, self.volume).is_open(want)
 
     def _states(self, inode: Inode) -> list[Inode]:
         """Return the inode, and for one of a snapshot its present state if that is binding."""
