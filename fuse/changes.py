@@ -2,7 +2,7 @@
 
 The guards are S3's rules (`dfs.files.s3_rules`), files' own keys (`fuse.own_keys`), and the
 kernel's link counts (`fuse._name_races`). Most names concern none of them: `Backend.is_plain` says
-so by one look-up. Nothing is awaited between that look-up and the call of the backend.
+so by one look-up. A new guard has to be added there, too.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ def limit_row_cache(client: Client, *, size_bytes: int, decoded_rows: int) -> No
 
 def lacks_xattrs(client: Client, inode: int) -> bool:
     """Whether the inode's cached row shows that it has no extended attributes."""
-    row = client.known_client(inode).shared.leases.held.record(inode)
+    row = client.known_client(inode).shared.leases.held.inode(inode)
     return row is not None and not row.xattr_names_bytes
 
 

@@ -261,7 +261,7 @@ class Client(Files):
 
         Raises Failure CORRUPT.
         """
-        row = None if inode in self._files else self.shared.leases.held.record(inode)
+        row = None if inode in self._files else self.shared.leases.held.inode(inode)
         if row is None or not stat.S_ISREG(row.mode) or row.size_bytes > CONTENTS_MAX_BYTES:
             return None
         is_wanted = version in (None, row.data_version)

@@ -267,7 +267,7 @@ class Files:
         """The versions that the files which are open for writing have, as far as is known here."""
         found = {}
         for inode in filter(self.writers_of, self._files):
-            row, history = self.shared.leases.held.record(inode), self._files[inode].history
+            row, history = self.shared.leases.held.inode(inode), self._files[inode].history
             known = history.lapsed_version, row.data_version if row else history.version
             if versions := [version for version in known if version is not None]:
                 found[inode] = versions[0]

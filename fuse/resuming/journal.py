@@ -140,7 +140,7 @@ class Journal:
 
     def _may_keep(self, inode: int) -> bool:
         """The journal is not encrypted, so it leaves out files whose storage class has a key."""
-        row = self._leases.held.record(inode)
+        row = self._leases.held.inode(inode)
         return row is not None and not key_of(row.storage_class)
 
     def _append(self, inode: int, file: _File, head: bytes, data: Buffer) -> None:

@@ -131,7 +131,7 @@ class ChangingFile(KnownFile):
         session = self._writes.session
         assert session.journal is not None
         write.after = session.commits.added
-        row = self._shared.leases.held.record(self.inode)
+        row = self._shared.leases.held.inode(self.inode)
         version, is_nameless = self.history.version, self.is_nameless
         if row is not None:
             version, is_nameless = row.data_version, not row.nlink
@@ -165,7 +165,7 @@ class ChangingFile(KnownFile):
                 self._writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
                 for offset, data in pieces if self._writes.session.journal else ():
                     self._writes.note_whole(self._enter(_entry(self.inode, offset, data, caller)))
-                if self.quota and (row := shared.leases.held.record(self.inode)):
+                if self.quota and (row := shared.leases.held.inode(self.inode)):
                     grows = _in_stat_blocks(max(0, self._writes.end - row.size_bytes))
                     shared.quotas.reserve_at_once(self.inode, self.quota, grows)
             return True

@@ -78,10 +78,10 @@ def found_by(operation: ops.Operation, held: HeldRows) -> Found:
     if type(operation) is ops.Rename:
         source = held.lead(operation.parent, operation.name)
         target = held.lead(operation.new_parent, operation.new_name)
-        return held.record(source or 0), held.record(target) if target else None
+        return held.inode(source or 0), held.inode(target) if target else None
     if type(operation) is ops.Unlink or type(operation) is ops.RemoveDirectory:
-        return (held.record(held.lead(operation.parent, operation.name) or 0),)
-    return (held.record(getattr(operation, "inode", 0)),)
+        return (held.inode(held.lead(operation.parent, operation.name) or 0),)
+    return (held.inode(getattr(operation, "inode", 0)),)
 
 
 def version_after(version: int, operation: ops.Operation, answer: Answer) -> int:

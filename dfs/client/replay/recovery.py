@@ -234,7 +234,7 @@ class Recovery:
                     directories.append(row.number)
         for directory in (*directories, *(origin.directory for origin in origins.values())):
             for _ in range(_DEPTH_MAX):
-                if directory in origins or (row := held.record(directory)) is None:
+                if directory in origins or (row := held.inode(directory)) is None:
                     break
                 name = held.place_of(directory)[1]
                 origins[directory] = Origin(row.parent, name, row.storage_class)

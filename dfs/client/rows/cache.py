@@ -358,9 +358,6 @@ class HeldRows:
                 known.shown = Inode.attributes_of(inode, known.row)
         return known.shown
 
-    def record(self, inode: int) -> Inode | None:
-        """The inode's record, if it is here and exists. Not to be changed."""
-        return self._inodes.get(inode, UNKNOWN).inode(inode)
 
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value; b"" if there is none; None if that is not known."""
