@@ -142,6 +142,14 @@ class WebBackend:
 
     async def mkdir_without(self, path: bytes, closed_bits: int) -> None:
         await self._posix("POST", "mkdir", _named(path), private=PRIVACY[closed_bits])
+        await self.must_lack(path, closed_bits)
+
+    async def must_lack(self, path: bytes, closed_bits: int) -> None:
+        """Take back what a gateway of 0.20.0 has just created with these permissions."""
+        if closed_bits and (made := await self.stat(path)).mode & closed_bits:
+            await self._posix("POST", "rmdir" if made.is_directory else "unlink", path)
+            text = f"{quoted(path)} is private, and this gateway cannot keep it so: upgrade it"
+            raise Failure(Code.ERRNO, text, errno=errno.EOPNOTSUPP)
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         if source.endswith(b"/") or target.endswith(b"/"):

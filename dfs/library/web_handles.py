@@ -181,10 +181,11 @@ class Upload(LocalCopy):
         self._rest, self._path, self._conditions = rest, path, conditions
         self.query: dict[str, str] = {}
         self.version: FileVersion | None = None
+        self.closed_bits = 0
 
     def close_to(self, closed_bits: int) -> None:
         """Have a new file made without these permissions."""
-        self.query["private"] = PRIVACY[closed_bits]
+        self.closed_bits, self.query["private"] = closed_bits, PRIVACY[closed_bits]
 
     async def load(self, reader: RangeReader) -> None:
         """Begin with the present contents. Only that version will be replaced."""

@@ -147,6 +147,7 @@ class WebTarget:
         if like is not None:
             self._upload.query["modified_at"] = _time(like.mtime_ns)
         await self._upload.close()
+        await self._backend.must_lack(self._path, self._upload.closed_bits)
 
     async def discard(self) -> None:
         await self._upload.discard()
