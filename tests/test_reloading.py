@@ -81,7 +81,7 @@ def test_changeable_keys_are_read_at_each_use() -> None:
 
 PROGRAM = """
 import atexit, os, signal, sys
-from dfs import hangups
+from dfs.daemon import hangups
 hangups.hold()
 hang_up = lambda: os.kill(os.getpid(), signal.SIGHUP)
 hang_up()

@@ -693,11 +693,11 @@ def _fit(servers: Iterable[LiveServer]) -> list[LiveServer]:
 
 
 async def _answers(connection: Connection) -> bool:
-    """Whether a process is at the other end."""
+    """Whether a process is at the other end. It need not know the question."""
     try:
         await connection.call(GetKeys(), timeout_s=TWIN_S)
-    except Failure:
-        return False
+    except Failure as failure:
+        return failure.code is Code.BAD_MESSAGE
     return True
 
 

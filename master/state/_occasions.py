@@ -24,7 +24,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.snapshots import BEFORE_REWIND, ON_ALERT
 from dfs.namespace.records import FORMAT, NUMBER_END, key, key2, key_number
 from dfs.namespace.tables import Readable, Tables
-from dfs.upgrade.levels import LEVELS, REWIND
+from dfs.upgrade.levels import REWIND
 from master.state import _alerts
 from master.state.level import level_at_least
 from master.tables import SETTINGS
@@ -43,7 +43,7 @@ class Occasion(NamedTuple):
 
 def must_have_level(tables: Tables) -> None:
     if not level_at_least(tables, REWIND):
-        text = f"this needs dfs {LEVELS[REWIND].release} on all masters and chunkservers"
+        text = "this needs dfs 0.19.0 on all masters and chunkservers"
         raise Failure(Code.ERRNO, f"{text}; see `dfs status`", errno=errno.EBUSY)
 
 

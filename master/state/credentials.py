@@ -31,7 +31,7 @@ from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key
 from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.admission import refused
 from dfs.rpc.codec import decode_as, encode
-from dfs.upgrade.levels import LEVELS, TENANTS
+from dfs.upgrade.levels import TENANTS
 from master.state import volumes
 from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
@@ -157,7 +157,7 @@ def create_credential(transaction: Transaction, command: CreateCredential) -> Do
 
 def must_have_level(level: int) -> None:
     if level < TENANTS:
-        text = f"there are no credentials until all servers run dfs {LEVELS[TENANTS].release}"
+        text = "there are no credentials until all servers run dfs 0.12.0"
         raise Failure(Code.CONFIG, f"{text} or newer: see `dfs status`")
 
 

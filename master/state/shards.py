@@ -24,7 +24,7 @@ from dfs.namespace import flags, shard_inodes
 from dfs.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key, key_number
 from dfs.namespace.tables import Readable, Tables
 from dfs.rpc.codec import decode_as, encode
-from dfs.upgrade.levels import LEVELS, SHARDS
+from dfs.upgrade.levels import SHARDS
 from master.state.records import decode_number, encode_number
 from master.tables import SETTINGS
 
@@ -59,7 +59,7 @@ def is_one_of_several(tables: Readable) -> bool:
 
 def must_have_level(level: int) -> None:
     if level < SHARDS:
-        text = f"shards begin when all servers run dfs {LEVELS[SHARDS].release} or newer"
+        text = "shards begin when all servers run dfs 0.13.0 or newer"
         raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
 
 

@@ -30,7 +30,6 @@ from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace import _reassigning
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.queries import find_inode
-from dfs.upgrade.levels import HIGHEST
 from master.check.state import check_state
 from master.clients import operations
 from master.leases.leases import HELD_UP_S
@@ -194,9 +193,6 @@ def test_nothing_moves_that_would_weaken_a_border(run, monkeypatch):
             await s.client.cluster_call(HoldVolume(held, 1, Hold.READ_ONLY))
             assert await s.move() == outcome
             await s.client.cluster_call(HoldVolume(held, 1, Hold.NONE))
-        with monkeypatch.context() as patch:
-            patch.setattr(operations, "QUOTA_RENAMES", HIGHEST + 1)
-            assert await s.move() == "EXDEV"
         await s.must_be_in(s.old)
         assert await s.move() == "ok"  # a volume, within another one
         await s.must_be_in(s.new)

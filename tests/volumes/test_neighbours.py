@@ -59,13 +59,12 @@ async def test_it_is_not_ended_while_chunkservers_take_no_writes(rig: Rig):
 @case(
     (taking.Taking._outwait, "if not left or", "if True or"),
     (service.VolumeAccess._register, "message.introduces and is_new", "False"),
-    (service._check_release, "< TENANTS", "< 0"),
     logs=ENDED,
     constants=SOON,
 )
 async def test_a_tenant_cannot_prevent_a_snapshot(rig: Rig):
     raw = await rig.raw()
-    assert await outcome(raw.ask(OpenSession("claims release 0.1"))) == "BAD_MESSAGE"
+    assert await outcome(raw.ask(OpenSession("claims release 0.1"))) == "CONFIG"
 
     async def open_stalling_sessions() -> None:
         await rig.clock.sleep(20.5)  # until the first one has proved to be slow

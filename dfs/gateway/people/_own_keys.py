@@ -12,10 +12,13 @@ from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Account, Accounts
-from dfs.gateway.s3.auth._key_ring import KeyRing, Limits, StoredKey
+from dfs.gateway.s3.auth._key_ring import KeyRing
+from dfs.gateway.s3.auth._key_ring import Limits as Limits
+from dfs.gateway.s3.auth._key_ring import StoredKey as StoredKey
+from dfs.gateway.s3.auth._key_ring import expiry_ns as expiry_ns
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Key
-from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.errors import S3Error as S3Error
 from dfs.runtime import Env
 
 _SETTING = "s3-self-service"

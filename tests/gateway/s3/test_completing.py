@@ -64,7 +64,7 @@ def test_a_gateway_that_died_after_the_end_leaves_no_second_one(
         async def forget(*_: object) -> None:
             await trio.sleep_forever()
 
-        monkeypatch.setattr(one.gateway.parts.uploads, "forget", forget)
+        monkeypatch.setattr(one.gateway.parts.uploads, "purge", forget)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(one.ask, "POST", place, parts)
             await one.env.clock.sleep(TERM_S / 2)

@@ -176,7 +176,7 @@ def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) 
                         await save(*arguments)
 
                     saver._save = dying
-                    await saver.run()
+                    await saver.job.run()
             await Saver(site.gateways[gateway].parts).job.run()
 
         async with trio.open_nursery() as savers:

@@ -9,7 +9,8 @@ from dfs.errors import Failure
 from master.raft import formats
 from master.raft.membership import outdated
 
-HELLO = {"type": "hello", "nonce": b"n", "founding": b"f"}
+HELLO = {name: kind() for name, kind in formats.FIELDS["hello"].items() if name != "lineage"}
+HELLO["type"] = "hello"
 
 
 def test_a_hello_says_which_group_and_it_is_a_number() -> None:

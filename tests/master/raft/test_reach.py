@@ -198,36 +198,11 @@ def test_a_new_master_is_not_added_at_an_address_where_it_does_not_answer() -> N
     cluster.run(main)
 
 
-class OldNode(RaftNode):
-    """Says what masters said that tested nobody."""
-
-    def _alive_message(self) -> Message:
-        return {"type": "alive"}
-
-
-class OldCluster(Cluster):
-    node_class = OldNode
-
-
-def test_masters_that_tell_of_nobody_are_taken_to_reach_everybody() -> None:
-    cluster = OldCluster(seed=8)
-
-    async def main() -> None:
-        await cluster.start()
-        await led_by(cluster, 1)
-        await move_third(cluster)
-        await cluster.until(lambda: bool(cluster.nodes[1]._reach.problem(3)))
-        assert cluster.nodes[1].is_reachable(3)
-        await write(cluster, 1)
-
-    cluster.run(main)
-
-
 def test_what_an_alive_may_say() -> None:
     def decoded(message: Message) -> Message:
-        return formats.decode_message(formats.encode_message(message))
+        usual = {"moved": [], "wall_ns": 1, "health": b""}
+        return formats.decode_message(formats.encode_message(usual | message))
 
-    assert decoded({"type": "alive"})["unreached"] == []
     assert decoded({"type": "alive", "unreached": [3], "later": 1})["unreached"] == [3]
     for wrong in (3, ["3"], [True], [None]):
         with pytest.raises(Failure, match="alive"):

@@ -73,7 +73,7 @@ def test_a_new_name_that_nobody_has_listed_is_not_kept(state: Trees) -> None:
     top = state.inode("top")
     for listed in (0, 5):
         state.file(b"journal", top)
-        assert trash.passes_over(state.tables, top.to_bytes(8) + b"journal", state.now_ns)
+        assert trash.are_first_losses(state.tables, [Unlink(top, b"journal", ROOT)])
         state.done(Unlink(top, b"journal", ROOT, listed=listed))
     assert trash.count(state.tables) == 0
     state.file(b"journal", top)

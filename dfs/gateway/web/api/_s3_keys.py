@@ -12,8 +12,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from dfs.gateway.s3.auth._key_ring import Limits, StoredKey, expiry_ns
-from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.people._own_keys import Limits, S3Error, StoredKey, expiry_ns
 from dfs.gateway.web.api.credentials import ID_LENGTH, owner_of
 from dfs.gateway.web.api.schemas import time_of
 from dfs.gateway.web.call import API, Call, Route
