@@ -358,7 +358,6 @@ class HeldRows:
                 known.shown = Inode.attributes_of(inode, known.row)
         return known.shown
 
-
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value; b"" if there is none; None if that is not known."""
         known = self._inodes.get(inode, UNKNOWN)
