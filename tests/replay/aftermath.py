@@ -269,7 +269,7 @@ async def a_file_without_a_name_takes_writes_when_its_row_is_not_cached(s):
 
     def enter_without_row(self, write):
         with Taps() as inner:
-            inner.replace(HeldRows, "record", lambda *_: None)
+            inner.replace(HeldRows, "inode", lambda *_: None)
             return enter(self, write)
 
     with Taps() as taps:
