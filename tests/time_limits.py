@@ -18,7 +18,16 @@ def pytest_timeout_set_timer(item: pytest.Item, settings):
     result = yield
     is_armed = signal.getitimer(signal.ITIMER_REAL)[0] > 0  # else pytest-timeout uses a thread
     if is_armed and not item.get_closest_marker("mount"):
-        signal.signal(signal.SIGPROF, signal.getsignal(signal.SIGALRM))
+        fail = signal.getsignal(signal.SIGALRM)
+
+        def expire(number, frame):
+            # Otherwise the other timer could interrupt pytest while it reports the failure.
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            fail(number, frame)
+
+        signal.signal(signal.SIGPROF, expire)
+        signal.signal(signal.SIGALRM, expire)
         signal.setitimer(signal.ITIMER_PROF, settings.timeout)
         signal.setitimer(signal.ITIMER_REAL, settings.timeout * BLOCKED_FACTOR)
     return result

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import timeit
-from collections.abc import Callable
+from unittest.mock import Mock
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.messages.locks import ENDLESS, Lock, LockKind
-from dfs.namespace.locks import Locks, exclude, first_conflict, with_lock, without
+from dfs.namespace.locks import Locks, _place, exclude, first_conflict, with_lock, without
 
 BYTES = 8
 OWNERS = 3
@@ -74,13 +73,10 @@ def test_locks_of_files_and_of_ranges_do_not_see_each_other() -> None:
     assert exclude(Lock(LockKind.WHOLE, 1, True), Lock(LockKind.WHOLE, 2, False))
 
 
-def test_who_holds_thousands_of_ranges_gets_another_one_without_much_ado() -> None:
-    """A mount does nothing else meanwhile: it may not take longer than to put them in order."""
-
-    def least_s(work: Callable[[], object]) -> float:
-        return min(timeit.repeat(work, number=1, repeat=20))
-
+def test_one_more_range_among_thousands_is_placed_without_sorting_them(monkeypatch) -> None:
+    """A mount does nothing else meanwhile."""
     held = tuple(Lock(LockKind.RANGE, 1, True, 2 * at, 2 * at + 1) for at in range(5000))
     wanted = Lock(LockKind.RANGE, 1, True, 10_000, 10_001)
-    sorted_s = least_s(lambda: sorted(held, key=lambda lock: (lock.kind, lock.start, lock.owner)))
-    assert least_s(lambda: with_lock(held, wanted)) < sorted_s
+    monkeypatch.setattr("dfs.namespace.locks._place", place := Mock(wraps=_place))
+    assert with_lock(held, wanted) == (*held, wanted)
+    assert 0 < place.call_count < 20
