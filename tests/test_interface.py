@@ -1,19 +1,23 @@
 """A program that follows the manual of the last release finds its names, and its calls fit.
 
-The modules are those that the release's `docs/reference/library.md` names. Their old source is read
-from the repository's history, and compared with what is imported now.
+The release's source is read from the repository's history. Its commands, options, configuration
+keys, JSON fields, routes and metrics are compared with today's, and so are the Python modules that
+its `docs/reference/library.md` names.
 """
 
 import ast
 import importlib
 import inspect
+import os
 import re
 import subprocess
+import sys
 from fnmatch import fnmatch
 
 import pytest
 
-from tests.house import FUNCTIONS, ROOT
+from tests.house import FUNCTIONS, PACKAGES, ROOT
+from tests.support.monitoring_page import METRICS
 
 pytestmark = pytest.mark.xdist_group("interface")
 # What the release notes name as removed, with its upgrade step.
@@ -27,6 +31,8 @@ REMOVED = {
     "dfs.messages.snapshots:TOO_EARLY",
     "dfs.messages.trash:LEVEL",
 }
+REMOVED_COMMAND = "dfs s3 bucket strict"
+REMOVED_FIELD = "--json strict"
 
 
 def git(*arguments):
@@ -37,10 +43,37 @@ def git(*arguments):
 
 
 @pytest.fixture(scope="module")
-def released():
-    """The definitions of the documented modules, by `module:name`."""
+def release():
     notes = (ROOT / "docs/reference/release-notes.md").read_text()
-    release = re.search(r"(?m)^[\d-]+, commit `(\w+)`", notes)[1]
+    return re.search(r"(?m)^[\d-]+, commit `(\w+)`", notes)[1]
+
+
+def interface_of(source):
+    command = [sys.executable, "-P", ROOT / "tests/interface.py"]
+    variables = os.environ | {"PYTHONPATH": str(source)}
+    return set(subprocess.check_output(command, env=variables, text=True).splitlines())
+
+
+def test_commands_keys_fields_and_routes_are_still_there(release, tmp_path):
+    git("archive", f"--output={tmp_path / 'source.tar'}", release, *PACKAGES)
+    subprocess.run(["tar", "-xf", "source.tar"], cwd=tmp_path, check=True)
+    old = interface_of(tmp_path)
+    assert {"dfs status --json", "client.toml masters", "GET /api/v1/me responses.name"} <= old
+    lost = old - interface_of(ROOT)
+    assert {one for one in lost if not one.startswith(REMOVED_COMMAND)} == {REMOVED_FIELD}
+
+
+def test_metrics_are_still_there(release):
+    """`tests/metrics` compares today's page with what the processes report."""
+    metric = re.compile(r"\b(?:dfs|process)_\w+")
+    old = set(metric.findall(git("show", f"{release}:docs/reference/metrics.md")))
+    assert "dfs_raft_term" in old
+    assert old - set(metric.findall(METRICS)) == set()
+
+
+@pytest.fixture(scope="module")
+def released(release):
+    """The definitions of the documented modules, by `module:name`."""
     page = git("show", f"{release}:docs/reference/library.md")
     patterns = re.search(r"(?s)generated: library (.*?)-->", page)[1].split()
     found = {}
