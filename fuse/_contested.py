@@ -1,4 +1,4 @@
-"""Knows in which directories other clients change names, so that the kernel caches none there.
+"""Tracks in which directories other clients change names, so that the kernel caches none there.
 
 Cached names make such a change slow: each has to be invalidated, under the directory's lock.
 Uncached ones cost a request for every path that leads through the directory. So a directory stays

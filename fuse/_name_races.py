@@ -1,4 +1,4 @@
-"""Guards two conclusions that the kernel draws by itself, from answers that a race has outdated.
+"""Prevents two wrong conclusions that the kernel would draw from replies outdated by a race.
 
 Renames. For `rename(a, b)` the kernel looks up `a`, and then `b`. If both lead to one inode, it
 returns success without asking the mount. That is right for hard links. But another mount may have

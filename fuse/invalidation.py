@@ -1,11 +1,12 @@
-"""Invalidates the kernel's cached names and attributes, and writes all notices to the kernel.
+"""Writes FUSE notifications (*notices*) to the kernel, and queues those for names and attributes.
 
-The kernel carries out such a notice while it is being sent. For a name it takes the lock of the
-directory, which a request in progress may hold. If a handler sent the notice, or if the event loop
-did while a handler of that directory waits, it would block for ever, and SIGKILL would not help.
+The kernel carries out a notice synchronously, within the write that sends it. For a name it takes
+the lock of the directory, which a request in progress may hold. If a handler sent the notice, or if
+the event loop did while a handler of that directory waits, it would block for ever, and SIGKILL
+would not help.
 
 So notices wait in a bounded queue. A thread sends them in order, in batches. A handler must never
-wait for one. Notices about the pages and sizes of open files go their own way (`fuse._coherence`).
+wait for one. Notices about the pages and sizes of open files bypass the queue (`fuse._coherence`).
 
 The kernel answers ENOENT for a name or inode that it does not know. That is as good as success.
 """
@@ -46,7 +47,7 @@ class InvalidateInode:
 class InvalidateName:
     """Invalidate what the kernel has cached of a name: its inode, or its absence.
 
-    With `look_again` the kernel keeps this, but asks the mount before it uses it.
+    With `look_again` the entry only expires: the kernel keeps it, but revalidates it before use.
     """
 
     parent: int
@@ -255,10 +256,10 @@ class Invalidation:
             case InvalidatePages(inode, offset, length_bytes):
                 self.kernel.invalidate_pages(inode, offset, length_bytes)
             case Grow(inode, size_bytes):
-                # The page with the old end has zeros behind it, so it has to go first.
+                # The page with the old end is padded with zeros, so it has to be dropped first.
                 self.kernel.invalidate_inode(inode, False)
                 self.kernel.grow(inode, size_bytes)
-                # That leaves an unread page. Read-ahead would skip it, and read what follows first.
+                # `grow` leaves an unread page. Readahead would skip it and read what follows first.
                 self.kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
             case AskSize(inode):
                 self.kernel.ask_size(inode)

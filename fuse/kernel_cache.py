@@ -13,10 +13,10 @@ have changed names in a directory, the kernel may cache none of its names for a 
 
 Pages: a recall waits until the kernel shows none of them (`fuse._coherence`).
 
-Attributes are invalidated at once. The exception is an answer that is still in flight: the kernel
-does not know the inode yet, so the notice is repeated until it does. The kernel would also cache
-an answer to a LINK, or before Linux 6.16 to a SETATTR, that a notice has overtaken. So those are
-not for caching.
+Attributes are invalidated at once. If a reply is still in flight, the kernel does not know the
+inode yet, so the FUSE notification is repeated until it does. The kernel would also cache the reply
+to a LINK, or before Linux 6.16 to a SETATTR, that an invalidation has overtaken. So those replies
+have a timeout of zero.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ from fuse.kernel import is_at_least
 from fuse.sizes import Sizes
 from fuse.syscall_restarts import Attempt, Restarts
 
-MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
+MARGIN_S = 0.5  # the kernel may start a cache timeout this much later than the mount
 MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is invalidated
 IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
-AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still in flight
-EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay noted
+AGAIN_S = 0.001  # seconds until an invalidation is repeated because a reply was still in flight
+EXPIRED_MAX = 4096  # expired entries that `_attributes` may hold before it is pruned
 _CHECKS_SETATTR = (6, 16)  # the kernel's release
 
 
@@ -77,7 +77,7 @@ class KernelCache:
         """`sender` sends the notices about open files; by default in threads, through `kernel`."""
         self._clock, self._config, self._backend, self._kernel = env.clock, config, backend, kernel
         self.names = Invalidation(env, config.invalidation_queue, kernel)
-        self.pages = Invalidation(env, config.invalidation_queue, kernel)  # now only attributes
+        self.pages = Invalidation(env, config.invalidation_queue, kernel)  # for attributes only
         self.files = CachedFiles(Notices(env.clock, sender or NoticeThreads(kernel)))
         self._known_sizes = self.files.sizes
         # directory -> name -> when it expires (monotonic)
@@ -87,7 +87,8 @@ class KernelCache:
         self._of_directories: dict[tuple[int, bytes], float] = {}
         self._contested = Contested()
         self.uncached = 0  # the kernel may not cache names in this directory: see `fuse.root`
-        # Whether the mount checks each look-up in a directory itself: see `fuse.mapped_users`.
+        # Whether a directory is *closed*: the mount checks each look-up in it itself. See
+        # `fuse.mapped_users`.
         self.is_closed: Callable[[int], bool] | None = None
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
@@ -116,8 +117,7 @@ class KernelCache:
         self.without_capability: set[int] = set()
 
     def mount_is_over(self) -> None:
-        """The mount has ended: its kernel caches nothing any more, even if data is still being
-        written."""
+        """Record the unmount. The kernel caches nothing now, even while data is being flushed."""
         self._is_over = True
 
     def cached_names(self) -> int:
@@ -164,7 +164,7 @@ class KernelCache:
         return entry
 
     def note_acl(self, inode: int) -> None:
-        """A request for one of the inode's ACLs is answered in this step."""
+        """Record that the kernel is about to get one of the inode's ACLs."""
         if self._backend.trust_s(inode):
             self.acls.add(inode)
         else:
@@ -183,7 +183,7 @@ class KernelCache:
     def entry(
         self, directory: int, name: bytes, attributes: Attributes, *, listed: bool = False
     ) -> pyfuse3.EntryAttributes:
-        """The answer that a name leads to this inode. From now on the kernel knows the inode.
+        """Build the reply that a name leads to this inode, and raise its lookup count.
 
         If the answer is a listing, or if the name is new to the kernel, it holds the directory's
         lock until it has read the answer.
@@ -216,7 +216,7 @@ class KernelCache:
         return old is not None and old != (directory, name)
 
     async def moved(self, directory: int, name: bytes, inode: int) -> None:
-        """The kernel finds a known directory under a new name. Invalidate the old name.
+        """Invalidate the old name of a directory that the kernel is about to find under a new one.
 
         Otherwise the kernel would answer ESTALE if a rename is in progress. The old name stays if
         it leads to another directory by now, since programs may work in that one.
@@ -241,7 +241,7 @@ class KernelCache:
             del self._at[place]
 
     def absent(self, directory: int, name: bytes) -> pyfuse3.EntryAttributes | None:
-        """The answer that the name does not exist; None if the kernel may not cache that."""
+        """Build a negative entry for the name; None if the kernel may not cache one."""
         now, most_s = self._clock.monotonic(), self._config.kernel_trust_absent_s
         trust_s = self._backend.trust_name_s(directory, name)
         timeout_s = self._name_timeout_s(directory, name, now, trust_s, most_s)
@@ -282,10 +282,7 @@ class KernelCache:
         return msgspec.structs.replace(was, nlink=0)
 
     def renamed(self, old: tuple[int, bytes], new: tuple[int, bytes]) -> None:
-        """Two names were renamed or exchanged.
-
-        The kernel may now cache either as long as both before.
-        """
+        """Record a rename or exchange. Either name may now be cached until the later expiry."""
         for inode, place in [(self._at.get(old), new), (self._at.get(new), old)]:
             if inode is not None:
                 self._put(inode, place)
@@ -343,7 +340,7 @@ class KernelCache:
         await self._invalidate_names_of((directory,))
 
     def _is_contested(self, directory: int, now: float) -> bool:
-        """Whether others go on changing names there, or a call could not yield to their recall."""
+        """Whether others keep changing names there, or a restarted call may lock the directory."""
         return self._contested.goes_on(directory, now) or self.restarts.awaits(directory)
 
     def _drop_old(self, now: float) -> None:
@@ -421,7 +418,7 @@ class KernelCache:
                             nursery.start_soon(self._invalidate_name, rows, name, until)
 
     def attempt(self, operation: Operation) -> Attempt | CachedFile | None:
-        """How an operation that holds a lock of the kernel can be restarted; None if it cannot."""
+        """The means to withdraw an operation whose kernel lock blocks a recall; None if none."""
         if type(operation) is SetAttributes and operation.size_bytes is not None:
             file = self.files.get(operation.inode)
             return file if file and file.cached_writers and not operation.grow_only else None
@@ -454,7 +451,7 @@ class KernelCache:
             await self._clock.sleep(max(0.0, sent_at + IN_FLIGHT_S - self._clock.monotonic()))
         notice = InvalidateName(directory, name, look_again=sent_at is not None)
         await self._until_invalidated(notice, max(0.0, until - self._clock.monotonic()))
-        # Otherwise the kernel has cached the name again.
+        # A different expiry means that the kernel has cached the name again.
         if self._names.get(directory, {}).get(name) == until:
             self._drop_name(directory, name)
 

@@ -19,7 +19,7 @@ from dfs.runtime import Env
 from fuse._coherence import inodes
 
 LANE = "kernel leases"
-PAUSE_S = 0.5  # between two looks at /proc/locks, each of which holds up all locks of the machine
+PAUSE_S = 0.5  # between two reads of /proc/locks, each of which stalls all file locking
 
 
 class KernelLeases:

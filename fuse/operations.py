@@ -213,8 +213,7 @@ class Operations(pyfuse3.Operations):
         return self._kernel_cache.entry(parent, name, found)
 
     async def _by_handle(self, inode: int) -> pyfuse3.EntryAttributes:
-        """Answer a request by file handle (from an NFS server, say) for an inode unknown to the
-        kernel."""
+        """Answer a look-up by file handle, as from an NFS server, of an inode the kernel lacks."""
         found = self._backend.known_attributes(inode) or await self._attributes(inode)
         if not found.nlink and not self._backend.is_open(inode):
             # It is about to be removed; the kernel turns this into ESTALE.
@@ -223,7 +222,7 @@ class Operations(pyfuse3.Operations):
         return self._kernel_cache.attributes(found)
 
     def _absent(self, directory: int, name: bytes) -> pyfuse3.EntryAttributes:
-        """The answer that the name does not exist; raised if the kernel may not cache it."""
+        """Return a negative entry, or raise ENOENT if the kernel may not cache one."""
         answer = self._kernel_cache.absent(directory, name)
         if answer is None:
             raise refusal(errno.ENOENT)
@@ -551,7 +550,7 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def flush(self, fh: FileHandleT) -> None:
-        """Close one of possibly several descriptors: close(2). Readers have nothing to wait for."""
+        """Handle close(2) of one of possibly several descriptors. Readers do not wait."""
         if fh != OWN_HANDLE and (self._handles.get(fh).writes or self.locks.are_used):
             await self._flush(fh, self._handles.get(fh))
 
@@ -625,7 +624,7 @@ class Operations(pyfuse3.Operations):
         await self._backend.commit(self._directory(fh).inode)
 
     def stacktrace(self) -> None:
-        """Log where every task stands.
+        """Log the stack of every task.
 
         Called by root with `setfattr -n fuse_stacktrace MOUNTPOINT`.
         """
@@ -738,8 +737,7 @@ class Operations(pyfuse3.Operations):
     async def _open_found(
         self, operation: Create, flags: int, ctx: Ctx
     ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes] | None:
-        """Open a file that another mount has created since the kernel looked. None if it is gone
-        again.
+        """Open a file that another mount has created since the look-up. None if it is gone again.
 
         The kernel has not seen this file, and so has not checked its mode. ESTALE makes the kernel
         look the name up again and open it in the ordinary way. This is the answer if the caller may

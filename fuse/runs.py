@@ -1,9 +1,9 @@
-"""Decides when small writes are answered in runs, by `fuse/_runs.c`.
+"""Decides when small writes are answered in a *run*: a loop in `fuse/_runs.c` that skips Python.
 
 A run is due once a handle has had `STREAK` small writes, with no other request between them. So
 lone writes, small files and writes that are synced never pay for one. A run takes the following
-writes of that handle, with the same flags and caller. It also answers the kernel's question for
-`security.capability`, which precedes each write through the page cache.
+writes of that handle, with the same flags and caller. It also answers the GETXATTR for
+`security.capability` (a *question*) that precedes each write through the page cache.
 
 Invariants:
 - The mount and the client permit each run anew, in the step of the event loop in which it happens.
@@ -50,11 +50,11 @@ class Answered(NamedTuple):
 
 
 class Runs:
-    """The runs of one mount. `permits(handle, flags)`: whether only the client has a say in one."""
+    """The runs of one mount. `permits(handle, flags)` says whether the mount allows a run."""
 
     def __init__(self, permits: Callable[[Handle, int], bool]) -> None:
         self._permits = permits
-        self.requests = 0  # that handlers have got: the waiter counts them
+        self.requests = 0  # requests passed to handlers; `fuse.waiter` counts them
         self.writes = self.questions = 0  # that runs have answered
         self.is_due = False
         self.on_answered: Callable[[int, int], None] = lambda writes, questions: None
@@ -64,7 +64,7 @@ class Runs:
         self._is_left = False
 
     def note(self, number: int, handle: Handle, flags: int, caller: Credentials) -> None:
-        """A program's small write has come to the handler. `number` is that of the handle."""
+        """Count a program's small write towards a streak. `number` is the handle's number."""
         follows = self.requests - self._last_request <= (1 if handle.is_direct else 2)
         is_same = self._last is not None and self._last[0] == number
         self._streak = self._streak + 1 if follows and is_same else 1

@@ -5,13 +5,14 @@ that it saw last: page faults, copy_file_range(2), sendfile(2), splice(2), and t
 append. So other clients announce each new size, and wait for the answer (`dfs.client.file.sizes`).
 
 Invariants:
-- The kernel's size of an open file is at least the true one. Growth is pushed into the kernel. So
-  is what this mount could not hear of: growth before the open, and while it was cut off.
-  The exception is a file that programs here only write to, while a write waits for its turn. That
-  write holds the kernel's lock of the inode, and fetches the size before it ends.
-- Taking growth never waits for the cluster, since its announcer keeps the file meanwhile.
-- A size that may be too large is corrected before a fill (`CachedFile.check_size`). If the kernel
-  ignores that, a short fill is refused. If the inode is out of reach, the fill is answered anyway.
+- The kernel's size of an open file is at least the true one. Growth is pushed into the kernel. That
+  includes growth from before the open, and from while this mount was disconnected. The exception is
+  a file that programs here only write to, while a write waits for ownership. That write holds the
+  inode lock, so nothing can use the size, and it fetches the size before it ends.
+- Applying growth never waits for the cluster, since the announcing client keeps ownership.
+- A size that may be too large is corrected before a page cache read (`CachedFile.check_size`). If
+  the kernel ignores that, a short read is refused. If the mount cannot open the inode to correct
+  it, the read is answered anyway.
 - The kernel is only ever given sizes that the file has had.
 """
 
@@ -38,7 +39,7 @@ from fuse.backend import Backend, BackendFile
 log = logging.getLogger(__name__)
 
 Change = Callable[[], Awaitable[Attributes]]
-IDLE_S = 0.8  # until a size is fetched again that could not be
+IDLE_S = 0.8  # between two attempts to fetch a size
 
 
 class Sizes:
@@ -54,22 +55,22 @@ class Sizes:
         self._behind: set[int] = set()  # files whose size an open has to push, even if unchanged
         # Files for which a write waits -> whether a size has been declined meanwhile
         self._waiting: dict[int, bool] = {}
-        self._opens = 0  # in progress. Their files may have readers that are not counted yet.
+        self._opens = 0  # opens in progress; their files may have readers that are not counted yet
         # Files with a SETATTR in progress -> the greatest size that was announced meanwhile
         self._setting: dict[int, int | None] = {}
         self._doubted: dict[int, None] = {}  # open files whose announcements may have been missed
-        self._fetching: dict[int, dict[int, None]] = {}  # those that wait for its task, by shard
+        self._fetching: dict[int, dict[int, None]] = {}  # shard -> inodes for its `_fetch_all`
         self._wake = trio.Event()
 
     def begin_write(self, inode: int) -> None:
         self._writes[inode] += 1
 
     def note_waiting(self, inode: int) -> None:
-        """A write has begun that keeps the inode locked. `note_turn` follows, unless it fails."""
+        """Record a write that holds the inode lock. `note_turn` follows, unless the write fails."""
         self._waiting.setdefault(inode, False)
 
     async def note_turn(self, file: BackendFile) -> None:
-        """The write has got the file. Give the kernel the size that it has missed."""
+        """Give the kernel the size that was declined while a write waited for ownership."""
         if self._waiting.pop(file.inode, False):
             try:
                 await self._raise(file.inode, await lease_of(file).size())
@@ -86,7 +87,7 @@ class Sizes:
             self._behind.discard(inode)
 
     async def open(self, inode: int, caller: Credentials, *, write: bool) -> BackendFile:
-        """Open the file. No size is declined meanwhile: the answer may have an older one."""
+        """Open the file. It may return an old size, so no announcement is declined meanwhile."""
         self._opens += 1
         try:
             file = await self._backend.open_file(inode, caller, write=write)
@@ -97,7 +98,7 @@ class Sizes:
         return file
 
     async def opened(self, file: BackendFile) -> None:
-        """The file may have changed between the kernel's last question and its open."""
+        """Raise the kernel's size if the file has grown between its last GETATTR and this open."""
         inode, size_bytes = file.inode, file.attributes.size_bytes
         if file.unchanged and inode not in self._behind:
             return
@@ -112,10 +113,11 @@ class Sizes:
             self._behind.discard(inode)
 
     async def catch_up(self, found: Attributes, pid: int = UNKNOWN) -> Attributes:
-        """Return the answer to a GETATTR. After a lapse of the lease, correct the kernel first.
+        """Return the attributes for a GETATTR, after correcting the kernel's cache if necessary.
 
-        The answer alone does not suffice. The kernel ignores one that crosses a notice, which the
-        lapse itself causes, and read(2) then goes on with old pages and an old size.
+        After the lease has expired, the reply alone does not suffice. The kernel discards a reply
+        that races with an invalidation, which the expiry itself causes. read(2) would then use
+        stale pages and a stale size.
         """
         inode, file = found.inode, self._files.get(found.inode)
         if file is None:
@@ -136,8 +138,9 @@ class Sizes:
     async def _with_parts(self, file: CachedFile, found: Attributes, pid: int) -> Attributes:
         """Give the kernel the size of a write in progress before the answer to a GETATTR does.
 
-        If the kernel ignores the answer, reads would not reach what `stat` has counted. If it takes
-        the size, it zeroes the rest of the last page, where the write may have gone on by then.
+        If the kernel ignores the reply, reads would end before the size that stat(2) showed. If it
+        takes the size from the reply, it zeroes the rest of the last page, where the write may have
+        gone on by then.
         """
         size_bytes = self._known.shown(file.inode, found.size_bytes)
         if not file.may_be_amid_write(size_bytes, pid):
@@ -153,8 +156,8 @@ class Sizes:
         if file := self._files.get(inode):
             file.has_changed_hands = True
         if inode in self._writes and self.only_appends(inode) and not self._opens:
-            # The append has its position already, and later ones wait for it. It will learn the
-            # size when it gets the file. So mounts that append all the time announce little.
+            # The append has its position already, and later ones wait for it. It learns the size
+            # with ownership. So mounts that all keep appending need few announcements.
             self._behind.add(inode)
             return False
         if not size.truncated and self._may_decline(inode):
@@ -192,8 +195,8 @@ class Sizes:
     ) -> Attributes:
         """Carry out the SETATTR of an open file. The caller answers in the same step.
 
-        No fill is answered during a truncation, so no further page can be changed. The kernel would
-        not write it back, and a recall could not drop it.
+        No page cache read is answered during a truncation, so no further page can become dirty. The
+        kernel would not write it back, and a recall could not drop it.
         """
         with file.truncating() if truncates else nullcontext():
             await _settle(file, pid, truncates=truncates)
@@ -204,11 +207,14 @@ class Sizes:
         return found
 
     async def _newest(self, inode: int, change: Change) -> Attributes:
-        """The kernel takes this answer's size, even if it has got a newer one meanwhile."""
+        """Carry out `change`, and return attributes that include any growth announced meanwhile.
+
+        The kernel takes the size in a SETATTR reply unchecked, even if it has a newer one.
+        """
         self._setting[inode] = None
         try:
             found = await change()
-            has_waited = await self._known.until_raised(inode)  # or it could undo a truncation
+            has_waited = await self._known.until_raised(inode)  # it could undo a truncation
             if not has_waited and self._setting.get(inode) is None:
                 return found
             self._setting[inode] = None
@@ -220,12 +226,12 @@ class Sizes:
             self._setting.pop(inode, None)
 
     def doubt(self, inodes: Iterable[int]) -> None:
-        """Announcements about these open files may have been missed: fetch their sizes."""
+        """Fetch these open files' sizes in the background: announcements may have been missed."""
         self._doubted.update(dict.fromkeys(inodes))
         self._wake.set()
 
     async def run(self) -> None:
-        """Fetch the sizes that are in doubt, until cancelled."""
+        """Fetch the sizes that `doubt` asks for, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
                 await self._wake.wait()
@@ -238,7 +244,7 @@ class Sizes:
                     self._fetching.setdefault(shard, {})[inode] = None
 
     async def _fetch_all(self, shard: int) -> None:
-        """Each shard has its own task, since one may be away for long."""
+        """Fetch one shard's sizes. Each shard has its own task, since one may be down for long."""
         while inodes := self._fetching[shard]:
             self._fetching[shard] = {}
             for inode in inodes:
@@ -260,7 +266,7 @@ class Sizes:
 
 
 async def _settle(file: CachedFile, pid: int, *, truncates: bool) -> None:
-    """Write what was written back before a SETATTR, while the question's turn lasts."""
+    """Wait for queued write-backs before a SETATTR, and keep ownership meanwhile."""
     with file.calls.request():
         file.calls.note_locked(pid)
         if not file.write_backs.waiting:

@@ -10,8 +10,8 @@ waits, and has had no effect, is withdrawn and answered with ESTALE:
 3. The second attempt is never answered with ESTALE, because the program would see that. This is not
    needed either: `fuse.kernel_cache` lets the kernel cache no names of the directory meanwhile.
 
-The kernel does not restart calls of its own threads (an NFS server), nor bind(2) of a socket.
-`docs/internals/leases.md` has the rule, and the reasons.
+The kernel does not restart calls of its own threads (an NFS server), nor bind(2) of a socket. These
+are never withdrawn, so a recall that they block waits until the name expires in the kernel.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from dfs.runtime.broadcast import Broadcast
 from fuse.killed_callers import is_of_kernel
 
 REMEMBERED_S = 60.0  # seconds within which the kernel has restarted an operation
-HELD_S = 5.0  # seconds that its question before the restart waits at most; names expire earlier
+HELD_S = 5.0  # the longest delay of the GETATTR before a restart; names expire earlier
 UNKNOWN_HELD_S = 0.02  # the same if the caller is not known, and may hold the lock
 
 Request = list[int]  # a request, identified by the list object; its item is the thread that waits
@@ -50,8 +50,7 @@ class _Refused:
 
 
 class Attempt:
-    """An operation that a program waits for, and the directories that the kernel has
-    locked for it."""
+    """An operation that a program waits for, and the directories that the kernel has locked."""
 
     __slots__ = ("_restarts", "directories", "signature", "thread")
 
@@ -118,10 +117,7 @@ class Restarts:
 
     @contextmanager
     def wanting(self, directories: Collection[int]) -> Iterator[None]:
-        """The kernel has to invalidate names of these directories.
-
-        Cancel operations that keep them locked.
-        """
+        """Cancel operations that lock these directories, whose names are being invalidated."""
         for directory in directories:
             self._wanted[directory] = self._wanted.get(directory, 0) + 1
         for scope, locked in self._watched.items():
@@ -247,10 +243,7 @@ class Restarts:
             self._restarting.pop(thread, None)
 
     def _has_returned(self, thread: int, signature: Signature) -> None:
-        """The thread has restarted its call.
-
-        Its next questions are not delayed: it may hold the lock.
-        """
+        """Stop delaying the thread's GETATTRs: it has restarted its call and may hold the lock."""
         for directory in named_in(signature):
             self._take_out(directory, thread)
 
@@ -283,7 +276,7 @@ class Restarts:
         self._expect(thread, directory, frozenset())
         return os_failure(errno.ESTALE, "the kernel is to look up its names again")
 
-    # -- the kernel's question before the restart
+    # -- the kernel's GETATTR before the restart
 
     async def until_invalidated(self, directory: int, thread: int) -> None:
         """Called when a thread asks for the directory's attributes.
@@ -301,7 +294,7 @@ class Restarts:
             await self._invalidate_names(directories)
 
     def _take_out(self, directory: int, thread: int) -> frozenset[int] | None:
-        """The thread has returned to the directory.
+        """Stop expecting the thread's GETATTR of this directory.
 
         Returns the directories in which names have to be invalidated first; None if it was not
         expected.

@@ -1,4 +1,4 @@
-"""Chooses the way of each write from the kernel to the client.
+"""Chooses the fast or the slow path for each write from the kernel to the client.
 
 A plain write is passed on at once, and many small ones in a row are left to `fuse.runs`. An append
 is plain if the kernel has placed it at the true end. All others may wait: for the client, for the
@@ -130,7 +130,7 @@ class Writes:
             self.ended += 1
 
     async def _prepare(self, handle: Handle, begin: bytes, pid: int) -> None:
-        """This client owns the file now, and is about to write. `begin`: root's first bytes."""
+        """Prepare a write, as the owner. `begin` is the data if root writes at offset 0."""
         await self._sizes.note_turn(handle.file)
         await self._xattrs.lose_capability(handle.file.inode)
         if self._copies.has_notes and begin:

@@ -1,7 +1,10 @@
-"""The open files of one mount, each with all that concerns the kernel's cache of it.
+"""Tracks the open files of one mount, and drops their pages when a lease ends.
+
+Pages are dropped before a lease recall is answered, and when the client's leases expire (a
+*lapse*). The package's docstring defines fills, notices and drops.
 
 Pages of a closed file stay in the kernel, but no program can see them before an open, which the
-mount answers. So closed files need little state. An open keeps their pages only if nobody has
+mount answers. So closed files need little state. The first open keeps the pages only if nobody has
 changed the file and this client has a lease. Otherwise it has the kernel drop them.
 """
 
@@ -33,12 +36,12 @@ from fuse._coherence.write_calls import UNKNOWN, WriteCalls
 from fuse.backend import Backend, BackendFile
 from fuse.handles import Handle
 
-STUCK_S = 3.0  # a truncation yields to a recall whose drop has waited so long
+STUCK_S = 3.0  # a truncation fails with EINTR once a recall's drop has waited this long
 WRITTEN_BACK_AT_ONCE = 8  # files; each takes a thread
 
 
 class CachedFile:
-    """One open inode. It is the client's `FileUser`."""
+    """The kernel's cache of one open inode. Implements the client's `FileUser`."""
 
     __slots__ = (
         "_changed",
@@ -82,19 +85,19 @@ class CachedFile:
         # Until a program has used the file, each open has the kernel drop its pages. One that
         # follows another would otherwise be able to read them before the first one has done that.
         self.has_old_pages = False
-        self.refilled = Ranges()  # pages that may have been filled amid a write through the cache
+        self.refilled = Ranges()  # pages that may have been read again during a buffered write
         self.rights = KernelRights(opened.attributes, is_shared=not self.lease.is_held)
-        self.doubts = 0  # chances that others had to truncate it, since `check_size`
-        self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
+        self.doubts = 0  # nonzero if the kernel's size may be too large; see `check_size`
+        self.lapses = 0  # lease expiries after which the kernel's cache may still be stale
         self._lapsed: list[int] = []  # `lease.overtaken` at each lapse whose drop is in progress
-        # Since the last write here, so the kernel may place the next append by an old size.
+        # Another client may have written since our last write, so an append may use a stale size.
         self.has_changed_hands = False
-        self.is_ahead = False  # the kernel has placed an append behind the true end
+        self.is_ahead = False  # the kernel has placed an append past the true end of the file
         self._is_checking = False
         self.written_end = 0  # writes may have raised the kernel's size so far
-        # Those of fills. A drop cancels them: without a lease they would repeat themselves in vain.
+        # The reads of pending fills. A drop cancels them, since their data would be discarded.
         self.reads: list[trio.CancelScope] = []
-        self._drops: list[float] = []  # for recalls: when each counts as stuck, on trio's clock
+        self._drops: list[float] = []  # when each running drop counts as stuck, on trio's clock
         self._yielding: list[trio.CancelScope] = []
 
     @property
@@ -121,20 +124,20 @@ class CachedFile:
         del self._lapsed[0]
 
     def note_filled(self, pages: Range) -> None:
-        """The kernel gets these pages in this step, or from a lane."""
+        """Record that the kernel gets these pages in this step, or from a lane thread."""
         self.has_old_pages = False
         self.pages.show(pages)
         if self.calls.may_be_copying:
             self.refilled.add(pages)
 
     def may_be_longer_than(self, size_bytes: int) -> bool:
-        """Whether the kernel may believe that."""
+        """Whether the kernel's size of the file may exceed `size_bytes`."""
         return max(self.written_end, self._sizes.bounds(self.inode)[1]) > size_bytes
 
     def may_be_amid_write(self, size_bytes: int, pid: int) -> bool:
-        """Whether that size may come from another thread's write, which the kernel has not ended.
+        """Whether `size_bytes` may include part of another thread's unfinished write call.
 
-        That matters only to programs that use the cache.
+        Always False if no program uses the page cache for this file, since it does not matter then.
         """
         is_writer = pid != UNKNOWN and pid == self.calls.writer
         if is_writer or not (self.readers or self.cached_writers):
@@ -143,9 +146,10 @@ class CachedFile:
         return is_written and self._sizes.bounds(self.inode)[0] < size_bytes
 
     async def check_size(self, lease: Lease) -> bool:
-        """Before a fill: with too large a size the kernel would show zeros behind the end.
+        """Lower the kernel's size of the file if it may be too large. Call it before a fill.
 
-        Returns False if the kernel is known to keep such a size.
+        Otherwise the kernel would expose zeros past the end. Returns False if the kernel has
+        ignored the correction.
         """
         while self._is_checking:
             await self._changed.wait()
@@ -168,7 +172,11 @@ class CachedFile:
             self._changed.notify_all()
 
     async def renew_rights(self, notices: Notices) -> None:
-        """It takes a turn like a fill of no pages, since under a lease no notice crosses it."""
+        """Give the kernel the file's current mode and owner.
+
+        This runs as a fill of no pages, so it waits for a lease. Under a lease no invalidation
+        races with the attributes, which would make the kernel discard them.
+        """
         renew = partial(self.rights.renew, notices, self.inode, self.calls.users)
         with suppress(Failure):  # the session is lost, or no master answers
             await self.pages.fill((END, END), self.lease, renew, nullcontext)
@@ -179,7 +187,7 @@ class CachedFile:
             yield
 
     def note_truncated(self, size_bytes: int) -> None:
-        """A truncation is answered now. The kernel has the old size until it applies that."""
+        """Record a truncation's reply. The kernel keeps the old size until it applies that."""
         self._sizes.note_at_most(self.inode, size_bytes)
         self.written_end, self.is_ahead = 0, False
         self.doubts += 1
@@ -197,7 +205,7 @@ class CachedFile:
         await (self.mappings.before_recall() if self.mappings else self.pages.until_read())
 
     async def drop_all(self) -> None:
-        """Drop all pages, which have to be closed."""
+        """Drop all pages. The caller must have blocked fills with `PageCache.close`."""
         self.doubts += 1
         for read in self.reads:
             read.cancel()
@@ -209,9 +217,9 @@ class CachedFile:
             self._drops.remove(stuck_at)
             self._set_drops(self._drops)
 
-    # -- a truncation's `Attempt`. The kernel sends no write-backs during a truncation, so that
-    # blocks the drop of a changed page. Two mounts can wait for each other like this if both have
-    # lost the file between the kernel's question and the truncation. Then the call fails.
+    # -- a truncation's `Attempt`. A truncation suspends write-back, which blocks the drop of a
+    # dirty page. Two mounts deadlock this way if both have lost ownership between the capability
+    # check and the truncation. The call then fails with EINTR after `STUCK_S`.
 
     def _set_drops(self, drops: list[float]) -> None:
         self._drops = drops
@@ -253,7 +261,7 @@ class CachedFiles:
         return iter(self._files.values())
 
     async def run(self) -> None:
-        """Do the work that no request waits for, until cancelled."""
+        """Run the background tasks of `start_soon`, until cancelled."""
         async with trio.open_nursery() as self._nursery:
             try:
                 await trio.sleep_forever()
@@ -267,13 +275,13 @@ class CachedFiles:
             self._nursery.start_soon(work)
 
     def revoke(self, inode: int) -> None:
-        """Leave the file's further reads to handlers. Lanes answer without asking."""
+        """Stop lanes from serving the file's reads, since they bypass the checks here."""
         self.revoke_grants(inode)
 
     # -- opening and closing
 
     def open(self, handle: Handle, *, creator: int = UNKNOWN) -> CachedFile:
-        """Count a handle. `creator` is the thread that gets it in the answer to a CREATE."""
+        """Register a handle. `creator` is the thread that gets it in the answer to a CREATE."""
         inode, lease = handle.file.inode, lease_of(handle.file)
         file = self._files.get(inode)
         if file is None:
@@ -299,7 +307,7 @@ class CachedFiles:
         return file
 
     def inherit(self, handle: Handle) -> None:
-        """Count a handle of an earlier process, whose pages no lease covers any more."""
+        """Register a handle of the mount's previous process. No lease covers its pages any more."""
         file = self.open(handle)
         file.pages.show(ALL)
         file.written_end = END
@@ -311,7 +319,7 @@ class CachedFiles:
         return self._files.get(handle.file.inode) or self.open(handle)
 
     def close(self, handle: Handle) -> None:
-        """The caller has settled the file's write-backs."""
+        """Unregister a handle. The caller must have waited for the file's write-backs."""
         file = self.of(handle)
         file.handles -= 1
         file.has_old_pages = False  # the kernel has finished this handle's open
@@ -344,12 +352,12 @@ class CachedFiles:
         self.sizes.forget(inode)
 
     def note_locked(self, inode: int | None, pid: int = UNKNOWN) -> None:
-        """A request has come that holds this inode's lock, and is no write."""
+        """Record a request other than a write that holds the inode lock: no write is running."""
         if inode and (file := self._files.get(inode)):
             file.calls.note_locked(pid)
 
     def note_size_set(self, inode: int, pid: int) -> None:
-        """This thread holds the inode's lock, and gets an answer with the size in this step.
+        """Record that this thread holds the inode lock and gets a reply with a size in this step.
 
         The file may be opened before the kernel has applied that: see `WriteCalls.note_size_set`.
         """
@@ -360,7 +368,7 @@ class CachedFiles:
             self._resizers[inode] = pid
 
     async def note_barrier(self, inode: int) -> None:
-        """No append can take its position before a barrier is answered. So correct that now."""
+        """Handle a `Barrier`. It blocks appends, so this is the time to lower too large a size."""
         self.note_locked(inode)
         if (file := self._files.get(inode)) and file.is_ahead:
             file.is_ahead = False
@@ -398,7 +406,7 @@ class CachedFiles:
             await for_each(due, Mappings.write_back, at_once=WRITTEN_BACK_AT_ONCE)
 
     async def finish(self) -> None:
-        """After `run` has ended, write what it has left."""
+        """Write the write-backs that are still queued after `run` has ended."""
         for file in list(self._files.values()):
             await file.write_backs.write_all()
 
@@ -415,7 +423,7 @@ class CachedFiles:
             self.note_changed(inode)
 
     def _begin_drop(self, file: CachedFile, *, is_lapse: bool = False) -> trio.Event:
-        """No fill in progress is answered as it is. The event is set when the pages are gone."""
+        """Restart pending fills and drop all pages. The event is set when the pages are gone."""
         done = trio.Event()
 
         async def drop() -> None:
@@ -439,13 +447,13 @@ class CachedFiles:
         return done
 
     async def drop_for_good(self) -> None:
-        """Drop all pages, and answer no fill any more: the next process will."""
+        """Drop all pages, and leave all further fills to the mount's next process."""
         for file in list(self._files.values()):
             file.pages.close()
             await file.drop_all()
 
     def drop_soon(self, chosen: Chosen) -> None:
-        """Begin to drop the pages of all these files."""
+        """Begin to drop the pages of the chosen files, and record a lapse for each."""
         for file in self._files.values():
             if chosen(file.inode):
                 self._begin_drop(file, is_lapse=True)

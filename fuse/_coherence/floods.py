@@ -1,11 +1,12 @@
-"""Limits the fills of one mount that wait for a lease or for a drop.
+"""Limits the page cache fills of one mount that wait for a lease or for a drop.
 
-The kernel sends only so many reads ahead at a time, a few hundred on a small machine without root.
-It keeps the pages of further ones locked, unseen by the mount, and no drop could end. So surplus
-reads ahead are refused. The kernel ignores that, and reads again when a program needs the page.
+The kernel sends only `max_background` readahead requests at a time, a few hundred on a small
+machine without root. It keeps the pages of further ones locked, unseen by the mount, so no drop
+could finish. Surplus readahead is therefore refused. The kernel ignores the error, and reads again
+when a program needs the page.
 
-Any other fill must not be refused. But a thread waits for such a fill, so a fill is a read ahead if
-its thread has sent a later one.
+No other fill may be refused. A thread blocks on a fill that it needs, so a fill must be readahead
+if its thread has sent a later one.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ WAITING_MAX = 128  # beyond these, each thread keeps only its latest fill
 
 
 class Origin(NamedTuple):
-    """The thread that has sent a request, 0 if it is unknown, and the kernel's number of it."""
+    """The thread that has sent a request (0 if unknown), and the request's unique number."""
 
     pid: int = 0
     number: int = 0
@@ -39,7 +40,7 @@ class Floods:
 
     @contextmanager
     def waiting(self, origin: Origin) -> Iterator[None]:
-        """A fill waits meanwhile. Raises EAGAIN if it is refused."""
+        """Count a fill as waiting. Raises EAGAIN if it is refused as surplus readahead."""
         scope = trio.CancelScope()
         own = origin.number, scope
         if self._waiting >= WAITING_MAX and origin.pid:

@@ -1,9 +1,10 @@
-"""Ends a mount's connection when its process dies, so that SIGKILL always ends it.
+"""Aborts a mount's FUSE connection when its process dies, so that SIGKILL always ends it.
 
 A thread whose notice waits in the kernel cannot be killed, and keeps /dev/fuse open. The request
 that it waits for would never be answered, so the process and the mount's programs would hang for
 ever. Therefore a small second process waits for the death of the mount's main thread. It then
-aborts the connection. If it lacks the right to, it refuses the requests that are left.
+aborts the connection. If it lacks the permission, it fails the remaining requests instead.
+Resumable mounts need no guard, since their next process answers the request.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ def _open_connection(device: str, descriptor: int | None) -> int:
 
 
 def _open_abort(connection: str) -> int:
-    """Root mounts the kernel's control files for itself if nobody has. Raises OSError."""
+    """Open the connection's `abort` file. Root mounts fusectl if necessary. Raises OSError."""
     try:
         return os.open(f"{CONNECTIONS}/{connection}/abort", os.O_WRONLY)
     except FileNotFoundError:

@@ -19,10 +19,10 @@ from contextlib import suppress
 
 CONNECTION = 1
 PR_SET_PDEATHSIG = 1
-REQUEST, ANSWER = struct.Struct("=4xIQ"), struct.Struct("=IiQ")  # the heads of both
-REQUEST_MAX_BYTES = 2048 * os.sysconf("SC_PAGE_SIZE")  # the kernel refuses less than its largest
+REQUEST, ANSWER = struct.Struct("=4xIQ"), struct.Struct("=IiQ")  # fuse_in_header, fuse_out_header
+REQUEST_MAX_BYTES = 2048 * os.sysconf("SC_PAGE_SIZE")  # a read must fit the largest request
 INTERRUPT = 36  # the only request that does not have a new number
-NUMBER_STEP, GUESSES = 2, 1000  # guesses between two looks at the mount
+NUMBER_STEP, GUESSES = 2, 1000  # guesses between two checks that the mount is still there
 PAUSE_S = 0.05
 
 
@@ -48,7 +48,7 @@ def _refuse_requests(pid: int, mountpoint: str) -> None:
 
     The numbers of those that the mount has read are unknown, but lower than that of any new one.
     """
-    threading.Thread(target=os.statvfs, args=[mountpoint], daemon=True).start()  # a new one
+    threading.Thread(target=os.statvfs, args=[mountpoint], daemon=True).start()  # causes a request
     guess = 0
     while os.getppid() == pid:
         if select.select([CONNECTION], [], [], 0 if guess else PAUSE_S)[0]:

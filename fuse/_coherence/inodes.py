@@ -1,7 +1,8 @@
-"""Reaches an open file of this process's own mount by its inode number, whatever its name is.
+"""Gets a descriptor for an open file of this process's own mount, by inode number.
 
-Root uses a file handle. Others follow a descriptor in /proc of a program that has the file open, so
-they reach only the files of their own programs. Neither way takes a directory's lock.
+Root uses open_by_handle_at(2). Other users follow a program's descriptor in /proc, so they reach
+only the files of their own programs, and no mapping whose descriptor is closed. Neither way takes a
+directory's lock.
 
 Everything here blocks, and may send requests to the mount. Never call it in the event loop.
 """
@@ -46,12 +47,12 @@ def _statx(directory: int, path: str, flags: int) -> Known:
 
 
 def cached(descriptor: int) -> Known:
-    """What the kernel believes, without a request."""
+    """The attributes in the kernel's cache. Sends no request."""
     return _statx(descriptor, "", AT_EMPTY_PATH | DO_NOT_ASK)
 
 
 def refreshed(descriptor: int) -> Known:
-    """What the mount answers. The kernel keeps that, unless the file has changed meanwhile."""
+    """Force a GETATTR. The kernel caches the reply, unless the inode has changed meanwhile."""
     return _statx(descriptor, "", AT_EMPTY_PATH | ASK_MOUNT)
 
 

@@ -1,8 +1,8 @@
-"""Knows between which bounds the kernel's size of each file lies, and corrects that size.
+"""Tracks bounds on the size that the kernel has for each file, and corrects that size.
 
-The kernel ignores an answer with attributes, and the size that a short read implies, if anything
-has happened to the inode since the request. It does not say so. So its size may be any that it was
-told since the last correction.
+The kernel silently ignores a reply with attributes, and the size that a short read implies, if the
+inode has changed since the request. So its size may be any that it was told since the last
+correction. A FUSE notification can only raise a size. To lower one, the mount forces a GETATTR.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from fuse._coherence.notices import End, LowerSize, Notices, RaiseSize
 
 
 class KernelSizes:
-    """The sizes of one mount's kernel. A correction never waits for a page's lock."""
+    """The file sizes in one mount's kernel. A correction never waits for a page's lock."""
 
     def __init__(self, notices: Notices) -> None:
         self._notices = notices
@@ -26,14 +26,14 @@ class KernelSizes:
         self._raising: dict[trio.Event, int] = {}  # the end of a notice -> its inode
 
     def note(self, inode: int, size_bytes: int) -> None:
-        """The kernel is told this size."""
+        """Record that the kernel is sent this size, which it may ignore."""
         if self.sent.setdefault(inode, size_bytes) != size_bytes:
             least, most = self.bounds(inode)
             self._set(inode, min(least, size_bytes), max(most, size_bytes))
             self.sent[inode] = size_bytes
 
     def bounds(self, inode: int) -> tuple[int, int]:
-        """These leave out what writes of this mount have added."""
+        """The least and greatest size that the kernel may have, without this mount's writes."""
         sent = self.sent.get(inode, 0)
         return self._bounds.get(inode) or (sent, sent)
 
@@ -79,16 +79,16 @@ class KernelSizes:
         return end is not End.IGNORED
 
     def note_at_most(self, inode: int, size_bytes: int) -> None:
-        """The kernel's size is known to be no larger."""
+        """Record that the kernel's size is known to be at most this."""
         self._set(inode, min(self.bounds(inode)[0], size_bytes), size_bytes)
 
     def shown(self, inode: int, size_bytes: int) -> int:
-        """The size that the kernel may get now. A later answer would take back a larger one."""
+        """The size to report to the kernel now: during `appending`, at most the old size."""
         return min(size_bytes, self.before_append.get(inode, size_bytes))
 
     @contextmanager
     def appending(self, inode: int, size_bytes: int) -> Iterator[None]:
-        """Programs here see the old size meanwhile, since other mounts may not have the new one."""
+        """Report the old size during an append, since other mounts may not have the new one yet."""
         self.before_append[inode] = size_bytes
         try:
             yield

@@ -11,7 +11,7 @@ from fuse.backend import BackendFile
 
 
 class Permit(Protocol):
-    """The right to show a file's pages."""
+    """The right to expose a file's pages: a lease, or ownership if the file is stored into."""
 
     @property
     def is_held(self) -> bool: ...
@@ -46,7 +46,7 @@ class Lease(Permit, Protocol):
 
 
 class _Alone:
-    """For a backend without leases. No other client can change its files."""
+    """The permanent lease for a backend whose files no other client can change."""
 
     is_held = is_owned = True
     is_paused = is_broken = False

@@ -1,4 +1,4 @@
-"""Tells the leader which exceptions of the guarantees apply to this mount."""
+"""Tells the leader whether this mount lacks root or host pids, which weakens its guarantees."""
 
 from __future__ import annotations
 

@@ -1,18 +1,20 @@
-"""Finds out what programs have stored into one file's mappings, before other mounts need it.
+"""Collects what programs have stored into one file's mappings, before other mounts need it.
 
-The kernel reports neither a mapping nor a store. So any page may be changed that it shows while the
-file is open with O_RDWR. The first write-back proves that programs here store into the file, which
-is *stored into* from then on. Invariants:
+The kernel reports neither mmap(2) nor a store. So any visible page may be dirty while the file is
+open with O_RDWR. The first write-back proves that programs here store into the file, which counts
+as *stored into* from then on. Invariants:
 
-1. An owner gives the file up only after the kernel has written its pages back. The exception is a
-   truncation, which holds write-backs up, and may wait for a mount that needs the file.
-2. Pages of a file that is stored into are shown only while this mount owns it. So one mount at a
-   time has such pages, as one processor has a line of memory, and stores are atomic between mounts.
-3. Earlier stores may have gone into pages of a file that was only leased. A recall has them written
-   back while that lease holds, so that they can be merged (`fuse._coherence.write_backs`).
+1. Ownership is released only after the kernel has written dirty pages back. The exception is during
+   a truncation, which suspends write-back and may wait for a mount that needs the file.
+2. Pages of a file that is stored into are visible only while this mount owns it. So, as with a CPU
+   cache line, one mount at a time has them, and stores are atomic between mounts.
+3. Earlier stores may have gone into pages under a shared lease. A recall has them written back
+   while that lease holds, so that they can be merged (`fuse._coherence.write_backs`). This is the
+   only case in which a recall of a shared lease waits for chunkservers.
 
-Mounts that only read would take the file from each other for ever. So after `CLEAN_TURNS` turns
-without a store, the file counts as not stored into.
+Under invariant 2, mounts that only read would keep taking ownership from each other. So it does not
+apply to every O_RDWR file, and ends after `CLEAN_TURNS` turns (periods of ownership) without a
+store.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
     from fuse._coherence.files import CachedFile
 
 CLEAN_TURNS = 16
-KEEP_S = 2.0  # between two uses of ownership; the client gives up what is idle for longer
+KEEP_S = 2.0  # between two uses of ownership, so that the client does not release it as idle
 STALLED_S = 0.5  # without a write-back, after which a drop takes the place of a `WriteBack`
 CLOSED_S = 1.0  # for which pages stay closed for a recall, which the leader may have withdrawn
 TURN_S = 0.005  # for programs to use the pages of a turn, before another mount gets them
@@ -81,7 +83,7 @@ class Mappings:
         self.note_dropping()
 
     async def _keep(self) -> None:
-        """The mount sees no stores. Giving the file up as idle would cost programs their cache."""
+        """Keep ownership in use. Stores are invisible, and an idle release would drop the pages."""
         while self.is_stored_into:
             if self._file.lease.is_owned and self._file.pages.visible:
                 with suppress(Failure):  # programs learn of it by their own calls
@@ -103,7 +105,7 @@ class Mappings:
     # -- writing back
 
     async def write_back(self) -> None:
-        """Return when the client has all stores so far. Pages stay, if the file is within reach."""
+        """Return when the client has all stores so far. Drops the pages only as a fallback."""
         file = self._file
         if file.pages.visible and not await self._write_back_in_place():
             with file.pages.closed():
@@ -132,11 +134,11 @@ class Mappings:
 
     @property
     def _must_drop(self) -> bool:
-        """A snapshot takes the file from nobody."""
+        """Whether a release must drop the pages. A pause for a snapshot lets nobody else write."""
         return self._is_recalled or (self.is_stored_into and not self._file.lease.is_paused)
 
     async def until_free(self) -> None:
-        """Invariants 1 and 2. It also waits for the end of a write call."""
+        """Prepare a release of ownership (invariants 1 and 2), and wait for a running write."""
         if self._truncations:
             await self._file.calls.until_call_ends()
             return
@@ -178,7 +180,7 @@ class Mappings:
         self._start_soon(self._end_step)
 
     async def _end_turn(self) -> None:
-        """Let programs use the pages that they have waited for. A store begins the count anew."""
+        """Let programs use the pages that they have waited for, and count one more turn."""
         if self._file.pages.is_reading():
             await self._file.pages.until_read()
             if self.is_stored_into:
@@ -191,7 +193,7 @@ class Mappings:
     # -- giving up the lease
 
     async def before_recall(self) -> None:
-        """Invariant 3. Another client is about to change the file, and the lease still holds."""
+        """Collect dirty pages before another client writes, while the lease holds (invariant 3)."""
         file, done = self._file, trio.Event()
 
         async def collect() -> None:  # it goes on if the leader withdraws the recall
@@ -215,7 +217,7 @@ class Mappings:
             self._close_until_dropped()
 
     def _close_until_dropped(self) -> None:
-        """No page may be filled and changed between here and the recall's own drop."""
+        """Hold back fills until the recall's own drop, so that no page becomes dirty in between."""
         if self._dropping is not None:
             return
         dropping = self._dropping = trio.Event()
@@ -230,7 +232,7 @@ class Mappings:
         self._start_soon(reopen)
 
     def note_dropping(self) -> None:
-        """The recall's own drop has closed the pages."""
+        """End `_close_until_dropped`: the recall's own drop holds back fills from now on."""
         self._is_recalled = False
         self._reopen()
 

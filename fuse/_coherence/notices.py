@@ -1,10 +1,12 @@
-"""The notices about an open file that a mount sends to its kernel, and the waits for them.
+"""Defines the notices that a mount sends to its kernel about an open file, and waits for them.
 
-Any of them may block in the kernel, on a lock that an unanswered request holds. So each is sent by
-itself, and one that is blocked delays no other. A `Sender` does that: threads for a real kernel.
+`DropPages` and `RaiseSize` are FUSE notifications. The others are system calls on the mount's own
+file, since no notification has their effect.
 
-Some notices have had their effect by the time at which they block. The kernel does not report that,
-so the mount looks at the blocked sender.
+Any notice may block in the kernel, on a lock that an unanswered request holds. So each is sent
+separately, and a blocked one delays no other. A `Sender` does that, with threads for a real kernel.
+Some notices have already taken effect when they block. The kernel does not report that, so the
+mount polls the state of the sending thread.
 """
 
 from __future__ import annotations
@@ -24,9 +26,9 @@ from fuse._coherence.ranges import Range
 
 BARRIER_NAME = b"system.dfs.barrier"
 OWN_HANDLE = 0  # of a file that the mount has opened itself, for a `WriteBack`
-FIRST_LOOK_S, SLOWEST_LOOK_S = 0.0005, 0.02  # between two looks at a sender
-FALLS_ASLEEP_S = 3.0  # at most, for a thread that has sent a request
-APPLIED_AFTER_S = 0.02  # it takes microseconds, but a thread is also charged for interrupts
+FIRST_LOOK_S, SLOWEST_LOOK_S = 0.0005, 0.02  # bounds of the interval for polling a thread
+FALLS_ASLEEP_S = 3.0  # the longest wait for a thread to sleep after it has sent a request
+APPLIED_AFTER_S = 0.02  # CPU time to apply a reply: microseconds, but interrupts are charged too
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,7 @@ class RaiseSize:
 
 @dataclass(frozen=True, slots=True)
 class LowerSize:
-    """If the kernel's size is larger, have it ask the mount. It then waits for locks of pages.
+    """If the kernel's size is larger, force a GETATTR with statx(2). May block on page locks.
 
     `users` are threads that probably have the file open.
     """
@@ -71,7 +73,7 @@ class Rights(Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class RenewRights:
-    """If the kernel has other rights, have it ask the mount. It then waits for locks of pages."""
+    """If the kernel has another mode or owner, force a GETATTR. May block on page locks."""
 
     inode: int
     rights: Rights
@@ -80,7 +82,7 @@ class RenewRights:
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """Remove `BARRIER_NAME` from the file. The kernel takes the inode's lock for that request."""
+    """Wait for the inode lock, and so for a running write, by removing the xattr `BARRIER_NAME`."""
 
     inode: int
     users: tuple[int, ...]
@@ -88,7 +90,7 @@ class Barrier:
 
 @dataclass(frozen=True, slots=True)
 class WriteBack:
-    """Write the changed pages back, and keep them. The kernel does so when a file is closed."""
+    """Write dirty pages back but keep them cached, by opening and closing the file."""
 
     inode: int
     users: tuple[int, ...]
@@ -98,9 +100,11 @@ Notice = DropPages | RaiseSize | LowerSize | RenewRights | Barrier | WriteBack
 
 
 class End(Enum):
+    """The outcome of a notice."""
+
     TAKEN = auto()
-    OUT_OF_REACH = auto()  # the inode is
-    IGNORED = auto()  # the kernel has asked, but taken no answer, as while a call changes the size
+    OUT_OF_REACH = auto()  # the mount could not open the inode (`fuse._coherence.inodes`)
+    IGNORED = auto()  # the kernel has discarded the replies, as while a call changes the size
     FAILED = auto()  # the kernel has reported that a write-back has failed
 
 
@@ -121,10 +125,10 @@ class Sender(Protocol):
         """
 
     def watch(self, pid: int) -> Callable[[], bool]:
-        """Returns a function that says whether this thread has applied the answer that it has.
+        """Return a function that says whether this thread has applied the reply that it was sent.
 
         It has if it sleeps, or has used `APPLIED_AFTER_S` of processor time since this call. A
-        thread that cannot be seen counts as having done so.
+        thread that /proc does not show counts as having done so.
         """
 
 
@@ -141,7 +145,7 @@ class Sent:
 
 
 class Notices:
-    """The notices of one mount. There are no more of them than requests that can block them."""
+    """Sends the notices of one mount. The requests that can block them bound their number."""
 
     def __init__(self, clock: Clock, sender: Sender) -> None:
         self.clock = clock
@@ -188,7 +192,7 @@ class Notices:
     async def until_done(
         self, notice: Notice, patience_s: float, progress: Callable[[], int]
     ) -> End | None:
-        """Send a notice. Returns its end, or None if `progress` has stood still for that long."""
+        """Send a notice. Returns its outcome, or None if `progress` stalls for `patience_s`."""
         done, before = Broadcast(), None
         sent = self.send(notice, done)
         while not sent.is_done and before != progress():
@@ -199,7 +203,7 @@ class Notices:
     async def until_done_or_blocked(
         self, notice: Notice, progress: Callable[[], int] = int
     ) -> End | None:
-        """Send a notice. Returns its end, or None if it waits for a lock.
+        """Send a notice. Returns its outcome, or None if it is blocked on a lock.
 
         A sender also sleeps while a request that it has caused is on its way. So it has to be found
         blocked twice, with the same `progress`, which counts such requests.

@@ -1,15 +1,17 @@
-"""Knows which pages of one file the kernel may show, and drops them without the cluster.
+"""Tracks which pages of one file the kernel may expose, and drops them without the cluster.
 
-The kernel drops a page only under its lock. A *fill*, a READ for the page cache, keeps its pages
-locked until it is answered. So may a write through the cache, with its last page. Invariants:
+The kernel drops a page only under the page's lock. A fill (a READ for the page cache) keeps its
+pages locked until it is answered, and a buffered write may do so with its last page. If such a
+request waited for the cluster, and the cluster for the drop, they would deadlock. Invariants:
 
 1. A fill is answered only with bytes that were read under a lease which still holds, and never
-   while its range is *closed*. Until then its pages show nothing.
-2. `drop` returns when each page is dropped, or locked by an unanswered request. Its notices go
-   around those requests. A notice that runs into a newer one stays blocked, and is replaced.
-3. A drop has write-backs answered at once (`fuse._coherence.write_backs`).
+   while its range is *closed* (`PageCache.close`). Until then its pages expose nothing.
+2. `drop` returns when each page is dropped, or locked by an unanswered request. Its notices skip
+   the pages of those requests. If a notice blocks on a newer request, another one is sent.
+3. During a drop, write-backs are answered at once (`fuse._coherence.write_backs`).
 
-The times in this module serve fairness and speed. No invariant depends on them.
+A drop has no timeout, since giving up would leave stale pages. The times in this module only serve
+fairness and speed.
 """
 
 from __future__ import annotations
@@ -28,9 +30,9 @@ from fuse._coherence.write_backs import WriteBacks
 
 T = TypeVar("T")
 
-REPLACE_AFTER_S = 0.001  # a notice that may be blocked; doubles with each replacement of a drop
+REPLACE_AFTER_S = 0.001  # until a notice that may be blocked is sent again; doubles each time
 REPLACE_AFTER_MAX_S = 0.1
-TURN_S = 0.03  # a recall lets fills end that have their lease; doubles for each read in vain
+TURN_S = 0.03  # a recall waits this long for a fill to finish; doubles with each retry of the fill
 TURN_MAX_S = 0.5
 USE_S = 0.001  # for a program to use the pages that it has just got
 
@@ -98,7 +100,7 @@ class PageCache:
         return not self._fills and self.is_open
 
     def show(self, pages: Range) -> None:
-        """The kernel has these pages, or gets them in this step or from a lane."""
+        """Mark pages as visible: the kernel has them, or gets them in this step or from a lane."""
         self.visible.add(pages)
         for sweep in self._sweeps:
             sweep.shown.add(pages)
@@ -112,9 +114,10 @@ class PageCache:
         read: Callable[[], Awaitable[T]],
         waiting: Callable[[], AbstractContextManager[None]],
     ) -> T:
-        """Invariant 1. The caller has to `show` the pages and answer in the same step.
+        """Call `read` until its result is valid under invariant 1, and return that.
 
-        Each wait for a lease or a drop takes place within `waiting()`.
+        The caller must `show` the pages and answer the kernel in the same step. Each wait for a
+        lease or a drop takes place within `waiting()`.
         """
         fill = _Fill(pages)
         self._fills[fill] = None
@@ -145,7 +148,7 @@ class PageCache:
 
     @contextmanager
     def writing(self, start: int, stop: int) -> Iterator[None]:
-        """A write of these bytes through the cache is unanswered meanwhile.
+        """Track an unanswered buffered write of these bytes.
 
         The kernel keeps its last page locked if it has neither read nor wholly overwritten that.
         """
@@ -172,7 +175,7 @@ class PageCache:
             while fill in self._fills:
                 await self._changed.wait()
 
-    # -- the turn of readers: `dfs.client.rows._file_users.FileUser`
+    # -- letting readers finish before a recall: `dfs.client.rows._file_users.FileUser`
 
     def is_reading(self) -> bool:
         return bool(self._fills) or self._notices.clock.monotonic() < self._answered_at + USE_S
@@ -189,7 +192,7 @@ class PageCache:
     # -- dropping
 
     def close(self, span: Range = ALL) -> None:
-        """No fill of the span is answered until `reopen`, and those in progress begin anew."""
+        """Hold back all fills of the span until `reopen`. Those in progress will read again."""
         self._closed.append(span)
         self._revoke_grants(self._inode)
         for fill in self._fills:
@@ -209,7 +212,7 @@ class PageCache:
             self.reopen(span)
 
     async def drop(self, span: Range = ALL, *masks: Range) -> None:
-        """Invariant 2. The span has to be closed. Write-backs leave out the bytes of `masks`."""
+        """Drop the pages of a closed span (invariant 2). Write-backs omit the bytes of `masks`."""
         patience_s = REPLACE_AFTER_S
         with self._write_backs.hurried(*masks):
             while (hull := self.visible.hull(span)) is not None:
@@ -221,7 +224,7 @@ class PageCache:
                     self._sweeps.remove(sweep)
                 if is_dropped:
                     self.visible.remove(hull)
-                    if written := sweep.shown.hull(hull):  # through the cache, so they are new
+                    if written := sweep.shown.hull(hull):  # by buffered writes, so up to date
                         self.visible.add(written)
                     return
                 patience_s = min(2 * patience_s, REPLACE_AFTER_MAX_S)
@@ -238,7 +241,7 @@ class PageCache:
                     await self._changed.wait()
             if not sent.is_done:
                 return False
-        for page in doubtful:  # if it is locked, it shows nothing
+        for page in doubtful:  # while the write has it locked, it exposes nothing
             await self._notices.until_done_or_blocked(
                 DropPages(self._inode, (page,)), progress=lambda: self._write_backs.arrived
             )

@@ -1,29 +1,29 @@
-"""Reads and writes open files, in order with the pages in the kernel's cache.
+"""Orders the reads and writes of open files with the pages in the kernel's page cache.
 
-Most descriptors that only write bypass that cache (`fuse.handles.passes_page_cache`). The rules:
-1. A direct write closes its range, drops the pages there, and only then changes the file. So no
-   page is older than the file, and a changed mapping is written back before the write, not over it.
-2. A write through the cache gets the file at the kernel's question for `security.capability`,
-   before the kernel shows its bytes. Its pages are right unless one has been dropped and filled
-   again since. Those are dropped as under rule 1.
-3. The kernel puts an append through the cache where it last saw the end of the file, and may keep
-   the bytes of a write that fails. Such pages are dropped before the answer, and never written
-   back.
-4. An append that lands behind the kernel's end of the file gives the kernel the true one. One that
+Most write-only descriptors are *direct*: they bypass that cache (`fuse.handles.passes_page_cache`).
+Writes through the others are *buffered*. The rules:
+1. A direct write blocks fills of its range, drops the pages there, and only then changes the file.
+   So no page is older than the file, and dirty pages are written before the write, not over it.
+2. A buffered write gets ownership at the capability check, before the kernel exposes its bytes. But
+   on seeing a new mtime the kernel may drop and refill a page between copying the bytes and sending
+   the WRITE. Such pages are dropped as under rule 1.
+3. The kernel puts a buffered append where it last saw the end of the file, and may keep the bytes
+   of a write that fails. Such pages are dropped before the reply, and never written back.
+4. An append that lands past the kernel's end of the file gives the kernel the true size. One that
    lands before it, after a truncation elsewhere, leaves the kernel's size too large. Fills wait
    until that is corrected.
 5. Before a direct read the kernel writes back the pages that were changed through a mapping.
-6. A fill that finds nothing is answered after the fills at lower offsets. The kernel takes the
-   first short answer for the end of the file, ignores those of the other reads that are in
-   progress, and fills what they lack with zeros.
-7. The kernel takes no smaller size while a call on this mount changes the size, and that call may
-   wait for the page of a fill. A fill that would show zeros behind the end is then refused with
-   EINTR. The kernel ignores the failure of a read ahead, and reads the page again.
-8. The kernel raises its size only after the answer to a write. Until then a write-back zeroes the
-   last page behind the old end, and may send these zeros. So where a mapping can change that page,
-   a direct write raises the size before any fill brings its bytes.
+6. A fill that finds no data is answered after the fills at lower offsets. The kernel takes the
+   first short reply for the end of the file, ignores the ends that other pending reads imply, and
+   pads those with zeros.
+7. The kernel accepts no smaller size while a call on this mount changes the size, and that call may
+   wait for the page of a fill. A fill that would expose zeros past the end is then refused with
+   EINTR. The kernel ignores a failed readahead, and reads the page again.
+8. The kernel raises its size only after the reply to a write. Until then a write-back zeroes the
+   last page past the old end, and may send these zeros. So where a mapping can change that page, a
+   direct write raises the size before any fill brings its bytes.
 9. The kernel does not pass RWF_APPEND and RWF_NOAPPEND on. Where they would make a difference, the
-   mount looks at the thread's system call.
+   mount reads the thread's system call from /proc.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ async def _nothing() -> None:
 
 
 class Pages:
-    """Reads and writes the open files of one mount. `notices` counts only without `files`.
+    """Reads and writes the open files of one mount.
 
     `kernel_drops`: the kernel itself drops pages before a direct write.
     """
@@ -82,7 +82,7 @@ class Pages:
     # -- reading
 
     def may_be_ignored(self, handle: Handle) -> bool:
-        """Whether the handle may be read without `read`. A fill then needs `note_filled`."""
+        """Whether a lane may serve the handle's reads. It must report fills with `note_filled`."""
         return self.files.of(handle).may_fill_at_once and not self._may_lack_mapped(handle)
 
     def read_at_once(
@@ -98,6 +98,7 @@ class Pages:
         return data
 
     def _may_lack_mapped(self, handle: Handle) -> bool:
+        """Whether the handle bypasses the page cache, which may hold dirty pages of a mapping."""
         return handle.is_direct and self._handles.may_change_pages(handle.file.inode)
 
     def note_filled(self, handle: Handle, start: int = 0, stop: int = END) -> None:
@@ -124,7 +125,7 @@ class Pages:
             data = await file.pages.fill(pages, permit, read, waiting)
             file.note_filled(pages)
             return data
-        if file.doubts and (lease := lease_of(handle.file)).is_held:  # or lanes take no reads
+        if file.doubts and (lease := lease_of(handle.file)).is_held:  # lanes need a checked size
             await file.check_size(lease)
         if self._may_lack_mapped(handle):
             with file.pages.closed(pages):
@@ -143,7 +144,7 @@ class Pages:
             finally:
                 file.reads.remove(read)
         if read.cancelled_caught:
-            return b""  # the fill begins anew
+            return b""  # `PageCache.fill` discards this and retries
         if len(data) < length_bytes and not is_size_right:  # rule 7
             raise os_failure(errno.EINTR, f"inode {file.inode}: the kernel has an old size")
         if not len(data):  # rule 6; reads that were on lanes arrive here late, and in any order
@@ -153,7 +154,7 @@ class Pages:
             await file.pages.until_filled((0, offset))
         return data
 
-    # -- the question for `security.capability`
+    # -- the capability check
 
     def begin_call_at_once(self, file: CachedFile, pid: int) -> bool:
         """Like `begin_call`, if that needs no waiting."""
@@ -163,7 +164,7 @@ class Pages:
         return True
 
     async def begin_call(self, file: CachedFile, pid: int) -> None:
-        """A write through the cache may follow, or a truncation. Get the file for it."""
+        """Get ownership at a capability check, since a buffered write or truncation may follow."""
         lease = lease_of(file.cached_writers[-1].file)
         await file.calls.until_admitted()
         file.has_changed_hands |= not lease.is_owned
@@ -179,7 +180,7 @@ class Pages:
     # -- writing
 
     def may_write_at_once(self, handle: Handle, span: Range = ALL) -> bool:
-        """Whether a write in place needs no more than `note_written`."""
+        """Whether a write at its given offset may skip `write`, and only call `note_written`."""
         file = self.files.of(handle)
         if file.calls.is_wanted or file.calls.is_overtaken:
             return False
@@ -190,7 +191,7 @@ class Pages:
         return self._outdated_by(file, handle, in_pages(*span)) is None
 
     def _outdated_by(self, file: CachedFile, handle: Handle, pages: Range) -> Range | None:
-        """Those of the pages that a write there may leave outdated."""
+        """The part of `pages` that a write there may leave stale in the cache; None if none."""
         if not handle.is_direct:
             return file.refilled.hull(pages)
         if self._kernel_drops and not file.readers:  # nothing can have filled them since
@@ -198,7 +199,7 @@ class Pages:
         return file.pages.visible.hull(pages)
 
     def note_written(self, handle: Handle, offset: int, stop: int, pid: int) -> None:
-        """A program's write is answered in this step."""
+        """Record a program's write that is answered in this step."""
         file = self.files.of(handle)
         may_go_on = not handle.is_direct or stop - offset >= FULL_REQUEST_BYTES
         file.calls.note_write(pid, may_go_on=may_go_on)
@@ -210,7 +211,7 @@ class Pages:
             file.refilled.clear()
 
     def note_run(self, handle: Handle) -> None:
-        """`fuse.runs` answers writes of the handle now, wherever they go."""
+        """Record that `fuse.runs` now answers the handle's writes, at offsets not seen here."""
         file = self.files.of(handle)
         file.calls.note_run()
         file.written_end = END
@@ -259,7 +260,7 @@ class Pages:
     async def _goes_to_end(
         self, file: CachedFile, handle: Handle, offset: int, pid: int, *, appends: bool
     ) -> bool:
-        """Rule 9. `appends` is what the descriptor's flags say."""
+        """Whether the write is an append (rule 9). `appends` is what the open flags say."""
         is_doubtful, file.has_changed_hands = appends or file.has_changed_hands, False
         if not is_doubtful or pid == UNKNOWN or offset == await lease_of(handle.file).size():
             return appends
@@ -323,7 +324,7 @@ class Pages:
         return start
 
     async def refused(self, inode: int, offset: int, length_bytes: int) -> None:
-        """Drop the pages that a failed write through the cache has changed."""
+        """Drop the pages that a failed buffered write has changed (rule 3)."""
         file, stop = self.files.get(inode), offset + length_bytes
         if file is not None:
             pages = in_pages(offset, stop)
@@ -354,7 +355,7 @@ class Pages:
             try:
                 if not lease.is_owned:
                     await lease.own()
-                await lease.size()  # which notices that others have changed the file
+                await lease.size()  # this detects changes by other clients
             except Failure:
                 if not lease.is_broken:
                     raise

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 Range = tuple[int, int]  # the first byte, and the one after the last
 
 PAGE = mmap.PAGESIZE
-END = 1 << 63  # behind the end of every file
+END = 1 << 63  # past the end of every file
 ALL: Range = (0, END)
 RANGES_MAX = 1024  # in one set; more are joined
 
@@ -41,7 +41,7 @@ def around(span: Range, holes: Iterable[Range]) -> list[Range]:
 
 
 class Ranges:
-    """A set of bytes. It may have more than was added, and never has less."""
+    """A set of byte offsets. Beyond `RANGES_MAX` ranges it over-approximates by joining them."""
 
     __slots__ = ("_edges",)
 

@@ -1,10 +1,11 @@
 """Makes sure that the kernel checks permissions by an open file's present mode and owner.
 
-While others write to the file, a notice often crosses the answer to a GETATTR. The kernel then
-ignores that answer, and goes on with the values that it had.
+While others write to the file, an invalidation often races with the reply to a GETATTR. The kernel
+then discards that reply, and keeps the old values.
 
 Invariant: once other clients may have changed them, no program's GETATTR is answered before the
-kernel is known to have the new values, unless the file is out of reach.
+kernel is known to have the new values, unless the mount cannot open the file
+(`fuse._coherence.inodes`).
 """
 
 from __future__ import annotations
@@ -14,17 +15,17 @@ from fuse._coherence.notices import End, Notices, RenewRights, Rights
 
 
 class KernelRights:
-    """Of one open file."""
+    """The mode and owner that the kernel was told for one open file."""
 
     __slots__ = ("_doubts", "_told", "is_shared")
 
     def __init__(self, attributes: Attributes, *, is_shared: bool) -> None:
-        self.is_shared = is_shared  # this client has been without its lease
+        self.is_shared = is_shared  # others may have changed the file since it was opened
         self._told = Rights.of(attributes)
         self._doubts = 0  # changes that the kernel may have ignored
 
     def note(self, attributes: Attributes) -> bool:
-        """The kernel is told these. Returns whether it may have others afterwards."""
+        """Record attributes sent to the kernel. Returns whether it may still have stale rights."""
         if (rights := Rights.of(attributes)) != self._told:
             self._told = rights
             self._doubts += self.is_shared

@@ -36,7 +36,8 @@ from fuse.processes import shows_own_pids
 
 log = logging.getLogger(__name__)
 
-ASKS_MAX = 8  # for one notice; the kernel ignores answers while the file is being extended here
+# Statx calls per notice; the kernel ignores replies while the file is being extended here.
+ASKS_MAX = 8
 SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
 PWRITEV2 = {"x86_64": "328", "aarch64": "287", "riscv64": "287"}.get(os.uname().machine)
 USER_TICKS, SYSTEM_TICKS = 11, 12  # among the fields of `stat`, counted from the state
@@ -46,7 +47,7 @@ ROUNDING_S = 2 * TICK_S  # of these two fields
 
 @dataclass(slots=True)
 class _Thread:
-    """`directory` is the thread's in /proc while it is in the system call that may block."""
+    """A sending thread. `directory` is its /proc entry, set only while its call may block."""
 
     directory: str = ""
 
@@ -139,7 +140,7 @@ class NoticeThreads:
     def _notify(self, notice: DropPages | RaiseSize) -> None:
         if isinstance(notice, RaiseSize):
             self._kernel.grow(notice.inode, notice.size_bytes)
-            # That leaves an unread page. Read-ahead would skip it, and read what follows first.
+            # `grow` leaves an unread page. Readahead would skip it, and read what follows first.
             self._kernel.invalidate_pages(notice.inode, notice.size_bytes - 1, 1)
             return
         for start, stop in notice.ranges:
@@ -165,7 +166,7 @@ def _renew_rights(descriptor: int, rights: Rights) -> End:
 def _write_back(descriptor: int) -> End:
     try:
         opened = os.open(f"/proc/self/fd/{descriptor}", os.O_RDONLY | os.O_NONBLOCK)
-    except OSError:  # this user may not read it, or a program has a lease of the kernel
+    except OSError:  # this user may not read it, or a program holds an fcntl(2) lease
         return End.OUT_OF_REACH
     try:
         os.close(opened)
@@ -175,7 +176,7 @@ def _write_back(descriptor: int) -> End:
 
 
 def _pass_barrier(descriptor: int) -> bool:
-    """The mount answers ENODATA, so that the kernel reports no change to watchers."""
+    """Send the barrier. The mount answers it with ENODATA, so inotify reports no change."""
     try:
         os.removexattr(f"/proc/self/fd/{descriptor}", BARRIER_NAME)
     except OSError as error:

@@ -3,10 +3,13 @@
 When a write with O_DIRECT, AIO or io_uring has failed that would have extended the file, the kernel
 truncates the file to the size that it knows. That would cut off what other mounts have appended.
 The request looks like that of ftruncate(2). But a program's truncation follows its thread's
-question for `security.capability`, and the kernel's does not.
+capability check ("question"), and the kernel's does not.
 
 The kernel's truncation is refused. It ignores that, and a program that was misjudged gets an error.
 Nothing needs undoing: the parts of a write come one by one, so a failed call has written none.
+
+Only an O_RDWR | O_DIRECT write that fails before its first request passes for a program's
+truncation. Its capability check has acquired ownership, so the size that it names is the true one.
 """
 
 from __future__ import annotations
@@ -29,12 +32,12 @@ class Truncations:
         self._note(pid, has_asked=True)
 
     def note_unseen_questions(self) -> None:
-        """A run, or an earlier process, has answered questions of any threads."""
+        """Assume that any thread has made a check: `fuse.runs` or an earlier process answered."""
         self._has_asked.clear()
         self._others_may_have = True
 
     def note_written(self, pid: int) -> None:
-        """The thread's question was for this write. Threads without a pid cannot be told apart."""
+        """Use up the thread's check, which was for this write. Unknown pids are skipped."""
         if pid != UNKNOWN:
             self._note(pid, has_asked=False)
 
@@ -43,7 +46,7 @@ class Truncations:
         self._note(pid, has_asked=False)
 
     def is_of_program(self, pid: int) -> bool:
-        """Judge a truncation through a handle, which uses its question up."""
+        """Whether a truncation through a handle is a program's. Uses up the thread's check."""
         has_asked = self._has_asked.get(pid, self._others_may_have)
         self.note_written(pid)
         return has_asked

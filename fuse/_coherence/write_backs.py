@@ -1,17 +1,17 @@
-"""Passes the changed pages of one file's mappings to the client, in the order of their arrival.
+"""Passes the dirty pages of one file's mappings to the client, in the order of their arrival.
 
-The kernel cannot drop a changed page before its write-back is answered. But the client can take the
-data only as the file's owner, and the client that owns it next may be waiting for this very drop.
-So during a drop write-backs are answered at once, and their data waits here. Invariants:
+The kernel cannot drop a dirty page before its write-back is answered. But the client can accept the
+data only as the file's owner, and the next owner may be waiting for this very drop. So during a
+drop write-backs are answered at once, and their data is queued here. Invariants:
 
-- Every later read and write of the file waits for that data (`settle`).
+- Every later read and write of the file waits for the queued data (`settle`).
 - A write-back never extends the file, which another mount may have truncated.
-- The kernel sends whole pages. If the file is only leased when one arrives, another mount may write
-  before this one does. So the page's *base*, its bytes under that lease, is read first. Later only
-  those bytes are written that the other mount has left as they were in the base.
-- If data that was answered is lost, the next fsync or close of the file reports that.
+- The kernel sends whole pages. If one arrives under a shared lease, another mount may write before
+  this one does. So the page's *base*, its stored content under that lease, is read first. A
+  three-way merge later writes only the bytes that the other mount has left as in the base.
+- If data that was acknowledged is lost, the next fsync or close of the file reports that.
 
-The kernel's limit on changed pages also limits the data that waits here.
+The kernel's limit on dirty pages also limits the queue.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class WriteBacks:
     def __init__(
         self, changed: Broadcast, start_soon: StartSoon, on_kept: Callable[[bool], None]
     ) -> None:
-        """`on_kept` hears whether data is waiting of which the kernel knows nothing any more."""
+        """`on_kept` is told whether data that the kernel considers written is not stored yet."""
         self._on_kept, self._has_kept = on_kept, False
         self._changed, self._start_soon = changed, start_soon
         self.waiting: deque[_WriteBack] | None = None  # None while there are none
@@ -76,7 +76,7 @@ class WriteBacks:
 
     @contextmanager
     def hurried(self, *masks: Range) -> Iterator[None]:
-        """Answer all write-backs at once, and leave out these bytes: their pages are wrong."""
+        """Answer write-backs at once in this context. Discard the bytes in `masks` as invalid."""
         self._hurries += 1
         self._masks += masks
         if self.waiting:
@@ -89,7 +89,7 @@ class WriteBacks:
                 self._masks.remove(mask)
 
     async def add(self, offset: int, data: Buffer, write: Write, base: Read | None) -> None:
-        """Return when the kernel may have its answer. `base` reads the file under its lease."""
+        """Queue a write-back, and return when it may be answered. `base` reads the merge base."""
         parts = around((offset, offset + len(data)), self._masks)
         pieces = [(start, data[start - offset : stop - offset]) for start, stop in parts]
         one = _WriteBack(write, pieces)
@@ -120,7 +120,7 @@ class WriteBacks:
             self._changed.notify_all()
 
     async def until_based(self) -> None:
-        """Return when the write-backs so far do not need the lease any more."""
+        """Return when the bases of all queued write-backs are read, so the lease may end."""
         for one in list(self.waiting or ()):
             while one.lacks_bases:
                 await self._changed.wait()
@@ -160,7 +160,7 @@ class WriteBacks:
                 await self._changed.wait()
 
     def raise_loss(self) -> None:
-        """Report once that answered data was lost."""
+        """Raise the error with which acknowledged data was lost, if any, and only once."""
         if lost := self._lost:
             self.forget_loss()
             raise lost
@@ -175,7 +175,7 @@ class WriteBacks:
 
 
 def _latest(base: bytes, offset: int, data: Buffer, earlier: dict[int, Buffer]) -> bytes:
-    """A page that comes back a second time has the first as its base. `earlier` collects them."""
+    """The base, with each page replaced by its previous write-back. Updates `earlier`."""
     latest, view = bytearray(base), memoryview(data)
     for at in range(0, len(view), PAGE):
         page = view[at : at + PAGE]
@@ -186,7 +186,7 @@ def _latest(base: bytes, offset: int, data: Buffer, earlier: dict[int, Buffer]) 
 
 
 def merged(base: bytes, ours: Buffer, theirs: bytes) -> Buffer:
-    """Our bytes, except where theirs differ from the base. `theirs` is the shortest."""
+    """Merge three ways: our bytes, except where theirs differ from the base. Cut to `theirs`."""
     if base.startswith(theirs):
         return ours[: len(theirs)]
     result = bytearray(ours[: len(theirs)])

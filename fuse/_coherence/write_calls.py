@@ -1,18 +1,19 @@
-"""Knows whether a program is amid a write to one file, which then stays with this mount.
+"""Tracks whether a write system call on one file is in progress, so that ownership stays here.
 
-The kernel divides a call into requests, and does not say which is the last. But it holds the
-inode's lock for the whole call. So when another client wants the file, the mount sends a `Barrier`:
-a call of its own that needs this lock. When that arrives as a request, no write is in progress. Any
-other request that holds the lock proves the same.
+The kernel splits a call into requests: at 1 MiB, at 256 pieces of a writev(2), and after a page
+that it has not read. It does not mark the last request, but it holds the inode lock for the whole
+call. So when another client wants the file, the mount sends a `Barrier`: a system call of its own
+that needs this lock. When that arrives as a request, no write is in progress. Any other request
+that holds the lock proves the same.
 
-A write through the page cache begins with the kernel's question for `security.capability`, before
-it has locked or changed a page. A truncation asks the same, but before it takes the inode's lock,
-so a barrier may overtake it. Therefore a question keeps the file for a moment in any case.
+A buffered write begins with the capability check ("question"), before the kernel has locked or
+changed a page. A truncation makes the same check before it takes the inode lock, so a barrier may
+overtake it. Therefore each check keeps ownership here for up to `QUESTION_S`, barrier or not.
 
 Invariants:
-- Once a call has ended for which a recall waits, no new one begins before the release.
-- If another client changes the file amid a stalled call, that call's next part is refused. The
-  kernel then reports a short write.
+- Once a call has ended for which a recall waits, no new one begins before ownership is released.
+- A call that stalls loses ownership. If another client then changes the file, the call's next
+  request is refused, and the kernel reports a short write.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ from fuse._coherence.notices import FIRST_LOOK_S, SLOWEST_LOOK_S, Barrier, End, 
 log = logging.getLogger(__name__)
 
 UNKNOWN = 0  # a thread in another pid namespace, or one whose requests `fuse.runs` has answered
-QUESTION_S = 0.1  # for which a question keeps the file, unless its thread sends more
-# A call loses its turn if neither it nor the barrier sends a request for so many pauses. It may
-# wait for a file of a mount that waits for this one. A stopped process counts only one pause.
+QUESTION_S = 0.1  # a capability check keeps ownership this long, or until its thread sends more
+# A call has stalled if neither it nor the barrier sends a request for this many pauses. It may be
+# deadlocked with another mount. Counting pauses discounts time in which this process was stopped.
 PAUSE_S, STALLED_PAUSES = 0.1, 30
 
 
@@ -43,7 +44,7 @@ class _Resizer:
     """A thread that has an answer with a size, which the kernel may not have applied yet."""
 
     pid: int
-    holds_lock: bool  # of the inode, until it has
+    holds_lock: bool  # it holds the inode lock until the size is applied
     is_done: Callable[[], bool] | None = None  # it outlasts a waiter that is cancelled
 
 
@@ -76,12 +77,12 @@ class WriteCalls:
         self.requests = 0  # writes in progress
         self._is_open = False  # more requests of a call may follow
         self._has_parts = False  # the last call has written something
-        self._is_stalled = False  # it has lost its turn since, and still holds the inode's lock
+        self._is_stalled = False  # that call has stalled since, and still holds the inode lock
         self.is_overtaken = False  # another client has got the file since, to change it
-        self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
+        self._asked: dict[int, float] = {}  # thread -> until when its check keeps ownership
         self._resizer: _Resizer | None = None
-        self._recalls = 0  # that wait for the end of a call
-        self._kept_out = 0  # releases that wait for something else after that
+        self._recalls = 0  # recalls that wait for the end of a call
+        self._kept_out = 0  # active `kept_out` contexts
         self._events = 0
         self._barrier: Sent | None = None
 
@@ -112,7 +113,7 @@ class WriteCalls:
 
     @contextmanager
     def kept_out(self) -> Iterator[None]:
-        """No new call begins meanwhile."""
+        """Hold back new write calls in this context."""
         self._kept_out += 1
         try:
             yield
@@ -121,7 +122,7 @@ class WriteCalls:
             self._changed.notify_all()
 
     def note_question(self, pid: int) -> bool:
-        """The question is answered now. Returns whether no other thread can be in a call."""
+        """Record a capability check. Returns whether no other thread can be in a call."""
         self._asked.pop(pid, None)
         is_alone = not self._asked and (not self._is_open or pid == self.writer)
         if self._asked:
@@ -130,12 +131,12 @@ class WriteCalls:
         self._is_open = True
         if pid == self.writer:
             self._forget_parts()
-        self._note_running(pid)  # a question may come without the lock
+        self._note_running(pid)  # a check may come without the inode lock
         self._events += 1
         return is_alone
 
     def note_write(self, pid: int, *, may_go_on: bool) -> None:
-        """A write is answered now, or has arrived and may wait."""
+        """Record a WRITE, on arrival or reply. `may_go_on`: its call may send further requests."""
         if self._asked:
             self._asked.pop(pid, None)
         self.writer, self._is_open, self._resizer = pid, may_go_on, None
@@ -143,7 +144,7 @@ class WriteCalls:
         self._events += 1
 
     def note_run(self) -> None:
-        """Questions and writes are answered now without this object."""
+        """Assume that a call is in progress, since requests are answered unseen (`fuse.runs`)."""
         self._is_open, self._resizer = True, None
 
     def note_recalled(self) -> None:
@@ -151,7 +152,7 @@ class WriteCalls:
         self.is_overtaken = self._is_stalled
 
     def must_not_be_overtaken(self) -> None:
-        """Raise EINTR for the next part of a stalled call. Call it once the file is owned."""
+        """Raise EINTR if another client may have written during a stall. Call it as the owner."""
         is_overtaken, self.is_overtaken, self._is_stalled = self.is_overtaken, False, False
         if is_overtaken:
             raise os_failure(errno.EINTR, f"inode {self._inode}: another mount has written since")
@@ -161,7 +162,7 @@ class WriteCalls:
 
     @contextmanager
     def request(self) -> Iterator[None]:
-        """Keep the file meanwhile, once this client owns it."""
+        """Count a request as in progress, which delays any release of ownership."""
         self.requests += 1
         try:
             yield
@@ -172,7 +173,7 @@ class WriteCalls:
                 self._changed.notify_all()
 
     def note_locked(self, pid: int = UNKNOWN) -> None:
-        """A request of that thread has come that holds the inode's lock, and is no write."""
+        """Record a request other than a write that holds the inode lock: no write is running."""
         self._asked.pop(pid, None)
         self._resizer = None
         self._forget_parts()
@@ -222,7 +223,7 @@ class WriteCalls:
             self._recalls -= 1
 
     def _has_barrier(self) -> bool:
-        """Have a barrier on its way. False if the last one could not reach the file."""
+        """Send a barrier unless one is in flight. False if the last could not open the file."""
         if self._barrier is None or self._barrier.end is End.TAKEN:
             self._barrier = self._notices.send(Barrier(self._inode, self.users), self._changed)
         if self._barrier.end is End.OUT_OF_REACH:
@@ -236,13 +237,17 @@ class WriteCalls:
     # -- for sizes
 
     def note_size_set(self, pid: int, *, holds_lock: bool = True) -> None:
-        """The kernel will set its size from this thread's answer, whatever it learns meanwhile."""
+        """Record that the kernel will set its size from this thread's reply, without any check.
+
+        It does so for SETATTR, LINK and CREATE, and would overwrite a newer size. So a newer size
+        has to wait for `until_size_is_applied`.
+        """
         self._resizer = _Resizer(pid, holds_lock)
         self._events += 1
 
     @property
     def resizer(self) -> int | None:
-        """That thread, unless it is known to have done so."""
+        """The thread of `note_size_set`; None once its reply is known to be applied."""
         return self._resizer.pid if self._resizer else None
 
     def _note_running(self, pid: int) -> None:
@@ -250,7 +255,7 @@ class WriteCalls:
             self._resizer = None
 
     async def until_size_is_applied(self) -> None:
-        """Return when the kernel has done that. A request with the inode's lock shows it."""
+        """Return when the kernel has applied the reply of `note_size_set`."""
         if (resizer := self._resizer) is None:
             return
         resizer.is_done = resizer.is_done or self._watch(resizer)
@@ -262,9 +267,10 @@ class WriteCalls:
             self._resizer = None
 
     def _watch(self, resizer: _Resizer) -> Callable[[], bool]:
-        """A barrier is quicker than the thread's processor time, and needs no pid.
+        """Return a function that says whether the resizer's reply has been applied.
 
-        But a later call may block the barrier, and wait for whoever waits here.
+        A barrier shows that sooner than the thread's processor time, and needs no pid. But a later
+        call may block the barrier while it waits for our caller, so /proc is the fallback.
         """
         has_run = self._notices.watch(resizer.pid)
         if resizer.pid != UNKNOWN and has_run():

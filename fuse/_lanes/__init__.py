@@ -1,1 +1,1 @@
-"""Lanes in the mount: threads carry the reads that Python has granted."""
+"""Lanes in the mount: C threads that answer reads from their own connections to chunkservers."""

@@ -1,11 +1,12 @@
-"""Passes the kernel's READ requests to lanes, and the returned ones to libfuse.
+"""Passes the kernel's READ requests to lanes, and those that a lane *returns* unserved to libfuse.
 
-`_calls.c` offers each READ before libfuse sees it. After `STREAK` of them in a row have gone on
-lanes, a run takes the following ones without Python, as long as the event loop is idle.
+A lane is a C thread with its own connection to a chunkserver. `_calls.c` offers each READ before
+libfuse sees it. After `STREAK` of them in a row have gone to lanes, a *run* (a loop in C) takes the
+following ones without Python, as long as the event loop is idle.
 
 Invariants:
 - The event loop is the only reader of the device.
-- A returned request is put back, or answered by a read behind it. It is never offered again.
+- A returned request goes to libfuse, or to `answer_returned_below`. It is never offered again.
 - After `stop` no lane writes to the device.
 """
 
@@ -55,7 +56,7 @@ ANSWER = Struct("=IiQ")  # length, negative errno, number of the request
 STREAK = 4
 RUN_S = 0.025
 RUN_READS = 32
-NEAR_BYTES = 512 << 10  # a run leaves a read so near the last one: it may begin a stream
+NEAR_BYTES = 512 << 10  # a read this near the last one may be sequential, so a run leaves it
 
 
 def why_no_lanes(config: ClientConfig) -> str:
