@@ -9,13 +9,13 @@
  * It links to no libfuse: each function is taken from the one that its caller, pyfuse3, is linked to.
  * All of it runs in the thread of the session's loop.
  *
- * Two requests libfuse has learned late, and pyfuse3 never. They are handed on as ones that have the same
- * form, so that any libfuse will do: TMPFILE as a CREATE, whose name is "/", which no file can have; STATX
- * as an LSEEK, which comes back here.
+ * Only recent versions of libfuse know TMPFILE and STATX, and pyfuse3 knows neither. So they are
+ * passed on as requests of the same layout: TMPFILE as a CREATE with the name "/", which no file
+ * can have, and STATX as an LSEEK, which comes back here.
  *
- * One wish libfuse has learned to pass on late, in 3.17: that the kernel may look up several names of a
- * directory at once (FUSE_PARALLEL_DIROPS). Until then the kernel has them wait for each other, and whoever
- * waits there cannot be killed. An older libfuse writes its answer to INIT into a pipe, and we add the flag.
+ * libfuse passes FUSE_PARALLEL_DIROPS on only from 3.17. Without that flag the kernel serializes
+ * the look-ups in a directory, and a program that waits there cannot be killed. So an older libfuse
+ * writes its answer to INIT into a pipe, and this module adds the flag.
  *
  * pyfuse3 has hundreds of tasks, each with memory for the largest request, 1 MiB. But a request is read and
  * handed out in one step, and by then its data has been copied. So all tasks read into the same memory.

@@ -1,11 +1,12 @@
-"""Gives S3's record to the copies that root makes of encrypted objects without their attributes.
+"""Adds the S3 metadata xattr to copies that root makes of encrypted objects without xattrs.
 
-Ciphertext has no header, so without the record every gateway would serve a copy as a document.
-Only root reads it, for backups. The mount remembers the first bytes of the objects that root has
-opened. A file that root then writes with such a beginning gets the record before those bytes.
-Others' files never do, or whoever can read a backup could have a gateway decrypt it.
+Ciphertext has no header, so without that *record* every gateway would serve a copy as plaintext.
+Only root reads ciphertext, for backups. The mount remembers the first bytes of the objects that
+root has opened. A file that root then writes with such a beginning gets the record before those
+bytes. Others' files never do, or whoever can read a backup could have a gateway decrypt it.
 
-Memory is bounded: the oldest notes go first. If the record cannot be set, the write fails.
+The remembered beginnings (*notes*) are in an LRU cache. If the record cannot be set, the write
+fails.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class CiphertextCopies:
         self.has_notes = False
 
     async def opened(self, file: BackendFile, pid: int) -> None:
-        """Root may read this file from now on."""
+        """Remember the first bytes of a file that root has opened, if it is an encrypted object."""
         raw = await self._record(file.inode)
         if not raw or (record := decode(raw)).sealed is None:
             return
@@ -57,14 +58,14 @@ class CiphertextCopies:
         return self._records.get(_key(data, pid))
 
     async def beginning(self, inode: int, data: Buffer, pid: int) -> None:
-        """The file is about to get these bytes at its start."""
+        """Set the record on a file that will begin with `data`, if that is known ciphertext."""
         wanted = self.record_for(data, pid)
         # tar sets the attributes first.
         if wanted and decode(await self._record(inode)).sealed != decode(wanted).sealed:
             await self._backend.perform(SetXattr(inode, RECORD, wanted, 0, ROOT))
 
     async def sharing(self, source: BackendFile, inode: int) -> None:
-        """The file is about to share the source's first chunk."""
+        """Like `beginning`, for a file that is about to share the source's first chunk."""
         await self.beginning(inode, await source.read(0, BEGIN_BYTES), 0)
 
     async def _record(self, inode: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Creates a file for a program. Its further groups are looked up only after a refusal."""
+"""Creates a file for a program. Its supplementary groups are looked up only after a refusal."""
 
 from __future__ import annotations
 

@@ -44,8 +44,7 @@ class BackendFile(Protocol):
 
     @property
     def unchanged(self) -> bool:
-        """Whether the contents are those that this client last knew, so that cached pages may be
-        kept."""
+        """Whether the contents are as this client last knew them, so cached pages may be kept."""
         ...
 
     def must_be_usable(self) -> None:
@@ -61,7 +60,7 @@ class BackendFile(Protocol):
         ...
 
     def settled(self) -> SettledFile | None:
-        """The file for lanes, if they may read it. Only a mount that has lanes asks."""
+        """The file as lanes (`fuse._lanes`) read it; None if they may not."""
 
     def write_at_once(
         self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
@@ -184,8 +183,7 @@ class Backend(Protocol):
         ...
 
     def known_name(self, directory: int, name: bytes) -> int | None:
-        """The inode that the name leads to; 0 if the name does not exist; None if only `lookup` can
-        find out."""
+        """The inode that the name leads to; 0 if it does not exist; None if that is not cached."""
         ...
 
     def known_attributes(self, inode: int) -> Attributes | None:
@@ -193,8 +191,10 @@ class Backend(Protocol):
         ...
 
     def is_plain(self, directory: int, name: bytes) -> bool:
-        """Whether the name is known to be free, or to be the only name of an inode that has no
-        storage class, flags or extended attributes."""
+        """Whether the name is known to be free, or the only name of a plain inode.
+
+        A plain inode has no storage class, flags or extended attributes.
+        """
         ...
 
     def known_xattr(self, inode: int, name: bytes) -> bytes | None:

@@ -9,6 +9,9 @@ program is killed (`fuse.killed_callers`).
 
 Without the compiled part the kernel handles file locks by itself, and other mounts do not see them.
 So the mount then begins only with `--local-locks`.
+
+Several functions here describe the request that was read last. They are valid only in the *first
+step* of its handler, that is, before the handler first yields to the event loop.
 """
 
 from __future__ import annotations
@@ -201,7 +204,7 @@ def answer_run(
 
 @cache
 def memory_for_request() -> bytearray:
-    """For runs, which read the device themselves."""
+    """The buffer into which runs (`fuse.runs`) read a request from /dev/fuse."""
     return bytearray(_compiled.request_bytes())
 
 

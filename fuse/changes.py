@@ -23,7 +23,7 @@ Perform = Callable[[callers.Change, pyfuse3.RequestContext], Awaitable[Answer]]
 
 
 class Changes:
-    """Of one mount. `s3` has the rules for root, and those for other users."""
+    """Checks and performs one mount's changes. `s3` has the rules for root, and for others."""
 
     def __init__(
         self,

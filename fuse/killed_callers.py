@@ -68,8 +68,7 @@ class Waiting:
         return True
 
     def scope_of(self, task: trio.lowlevel.Task) -> trio.CancelScope | None:
-        """A cancel scope that stays open for all requests of a task that handles one after the
-        other.
+        """A cancel scope that stays open across all requests of one of pyfuse3's tasks.
 
         Opening a scope costs as much as some answers do. None for other tasks: no program waits for
         them, and they may have scopes of their own.
@@ -81,14 +80,12 @@ class Waiting:
         return scope
 
     def current(self) -> list[int] | None:
-        """The request of a program that this task handles, as a list that identifies it; None for
-        others."""
+        """The list that identifies the request this task handles; None if no program waits."""
         scope = self._kept.get(trio.lowlevel.current_task())
         return None if scope is None else self._asking.get(scope)
 
     def was_killed(self, task: trio.lowlevel.Task, cancelled: BaseException) -> bool:
-        """Close the task's scope. Returns whether the task was cancelled because its program was
-        killed.
+        """Close the task's scope. Returns whether it was cancelled for a killed program.
 
         Otherwise the mount is ending. Raises any other error that has occurred meanwhile.
         """

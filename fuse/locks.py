@@ -8,11 +8,11 @@ whatever their kind.
 
 Whoever gets a lock sees all that was changed under an exclusive one before. The mount does not know
 which files a lock guards, so it writes all mappings back and commits everything. That is due when
-another mount may get the lock (`dfs.client.locks`). But a mount that stands still loses its locks
-without being asked. So a holder's last unlock of a file waits for a commit in any case. A holder
-that still has a lock learns of such a loss, because its descriptors fail. If the lock was
-exclusive, its *job* can change nothing until it releases it. That is its user's part of its process
-group, since a script's lock guards what the script's commands do.
+another mount may get the lock (`dfs.client.locks`). But a mount that stalls loses its locks without
+being asked. So a holder's last unlock of a file waits for a commit in any case. A holder that still
+has a lock learns of such a loss, because its descriptors fail. If the lock was exclusive, its *job*
+can change nothing until it releases it. A job is the holder's process group, as far as it runs as
+the holder's user, since a script's lock guards what the script's commands do.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class MountLocks:
         # released, the kernel may use a holder's number again, and a process may open the file
         # again.
         self._last: dict[tuple[int, Holder], int] = {}
-        # Those that have had an exclusive lock -> their process group
+        # (inode, holder) that has had an exclusive lock -> its process group
         self._writers: dict[tuple[int, Holder], int] = {}
         self._joining: list[tuple[int, Lock]] = []  # see `_join`
 
@@ -63,7 +63,7 @@ class MountLocks:
         return [self._last.get((inode, holder), 0) for holder in holders]
 
     def note(self, inode: int, handle: int, lock: Lock) -> None:
-        """The lock ends with this handle."""
+        """Record that the lock is taken through this handle, and so ends with it."""
         holder = lock.kind, lock.owner
         self._holders.setdefault(handle, set()).add(holder)
         self._last[inode, holder] = handle
@@ -73,7 +73,10 @@ class MountLocks:
                 self._locking.admit = self._admit
 
     def _admit(self, caller: Credentials) -> None:
-        """Raise EIO if this task works for a job that has lost an exclusive lock (J12)."""
+        """Raise EIO if this request's job has lost an exclusive lock.
+
+        This is rule J12 of `docs/internals/replay.md`.
+        """
         for inode, kind, owner in self._locking.forfeited():
             key, request = (inode, (kind, owner)), self._waiting.current()
             if request is None or self._writers.get(key) != process_group_of(request[0]):
@@ -150,14 +153,14 @@ class MountLocks:
         if handle not in self._holders:  # the file was closed meanwhile, and its locks have ended
             await self._drop(inode, [(lock.kind, lock.owner)])
             raise os_failure(errno.EBADF, f"inode {inode} was closed while a lock was waited for")
-        try:  # a replay may have left the file out, and its name may lead to another's
+        try:  # recovery of a lost session may have skipped this file
             self._handles.get(handle).file.must_be_usable()
         except Failure:
             await self._drop(inode, [(lock.kind, lock.owner)])
             raise
 
     async def _join(self, inode: int, handle: int, lock: Lock, *, waits: bool) -> None:
-        """Take the lock, unless it would make this the second machine: `fuse.shared_mutexes`."""
+        """Take the lock, unless another machine uses this LMDB database (`fuse.shared_mutexes`)."""
         was_in_use = self._is_in_use_here(inode)
         self._joining.append((inode, lock))
         try:
@@ -196,7 +199,7 @@ class MountLocks:
     async def _end_unlock(
         self, handle: int, report: Callable[[], Awaitable[None]] | None, *, commits: bool
     ) -> None:
-        """The unlock has happened. It fails only if others may have got the lock too early."""
+        """Report an unlock and commit. Fails only if others may have got the lock too early."""
         file = self._handles.get(handle).file
         if report is not None:
             await report()
@@ -205,7 +208,7 @@ class MountLocks:
             file.must_be_usable()
 
     def _has_left(self, inode: int, holder: Holder) -> bool:
-        """Whether the holder has just released its last lock of the file, and had an exclusive."""
+        """Whether a holder that had an exclusive lock has none left. If so, forget it."""
         if (inode, holder) not in self._writers:
             return False
         if any((one.kind, one.owner) == holder for one in self._locking.held(inode)):
@@ -257,7 +260,7 @@ class MountLocks:
         await self._drop(inode, own)
 
     async def _drop(self, inode: int, holders: Iterable[Holder]) -> None:
-        """Release all locks of the holders. On this client all end before this first waits."""
+        """Release all locks of the holders: locally at once, and then at the leader."""
         reports = [self._locking.drop(inode, kind, owner) for kind, owner in holders]
         for report in reports:
             if report is not None:

@@ -69,7 +69,7 @@ class MappedOperations(Operations):
         return await super().getxattr(inode, name, ctx)
 
     def _is_closed(self, directory: int) -> bool:
-        """One whose attributes are not known may be closed."""
+        """Whether some mapped caller may not search the directory. True if that is not known."""
         credential = self._sessions.credential
         if credential is None or not rights.limits_users(credential):
             return False

@@ -40,7 +40,7 @@ class FuseMeter:
                 setattr(operations, name, self._around(handler, self._timings[name]))
 
     def count_run(self, writes: int, questions: int) -> None:
-        """Count what a run has answered (`fuse.runs`), as requests that took no time."""
+        """Count the requests that `fuse.runs` has answered, as taking no time."""
         self._timings["write"].buckets[0] += writes
         self._timings["getxattr"].buckets[0] += questions
         self._errors["ENODATA"] += questions

@@ -337,8 +337,7 @@ class Mounting:
             self._lanes.stop()
 
     async def _make_durable(self) -> None:
-        """Make all written data durable after the unmount, when no program can ask for an fsync any
-        more."""
+        """Make all written data durable after the unmount, when no program can call fsync."""
         with self._env.clock.move_on_after(self._seconds_left()) as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._cancel_when_hurried, scope)
@@ -353,7 +352,7 @@ class Mounting:
             self._backend.give_up()
 
     def _seconds_left(self) -> float:
-        """The time left for the end of the mount. It begins to count with the first call."""
+        """The time left until the shutdown deadline, which the first call sets."""
         now = self._env.clock.monotonic()
         self._end_by = min(self._end_by, now + self._config.sync_timeout_s)
         return max(0.0, self._end_by - now)
@@ -456,16 +455,14 @@ class Mounting:
         session.cancel()
 
     async def _end_when_late(self, stop: trio.Event, session: trio.CancelScope) -> None:
-        """End the session when the time for the end is over, even if the kernel has
-        more to write."""
+        """End the FUSE session at the shutdown deadline, even if the kernel has more to write."""
         await stop.wait()
         await self._env.clock.wait(self._hurry, self._seconds_left())
         self._abort()
         session.cancel()
 
     async def _end_when_unmounted(self, fast: waiter.Waiter, session: trio.CancelScope) -> None:
-        """End the session some time after an unmount, even if handlers still wait for
-        the cluster."""
+        """End the FUSE session some time after an unmount, even if handlers are still waiting."""
         await fast.ended.wait()
         await self._env.clock.wait(self._hurry, self._config.stop_timeout_s)
         session.cancel()
@@ -495,8 +492,7 @@ class Mounting:
                     return
 
     async def _hand_over(self) -> None:
-        """Have the kernel write out pages changed through mappings, while the mount
-        still serves."""
+        """Have the kernel write back the dirty pages of mappings, while the mount still serves."""
         mountpoint = self._place.mountpoint
         try:
             await self._env.run_blocking(lambda: mountpoints.sync_file_system(mountpoint), LANE)
@@ -507,10 +503,10 @@ class Mounting:
     async def _end_session(self) -> None:
         """End the session with the kernel, also when the mount ends by an error.
 
-        pyfuse3 detaches what is still mounted. That does not help if a notice waits in the kernel
-        for a lock, and the lock is held by a request that nobody will answer any more. Our own
-        thread is then in the middle of its write to /dev/fuse, and keeps the connection alive. Only
-        aborting the connection ends this.
+        pyfuse3 detaches what is still mounted. That does not help if a FUSE notification waits in
+        the kernel for a lock, and the lock is held by a request that nobody will answer any more.
+        Our own thread is then in the middle of its write to /dev/fuse, and keeps the connection
+        alive. Only aborting the connection ends this.
         """
         cache = self.kernel_cache
         notices = (cache.names, cache.pages, cache.files.notices)

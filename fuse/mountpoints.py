@@ -161,8 +161,7 @@ def _mount(
 
 
 def users_of(mountpoint: str) -> list[tuple[int, str]]:
-    """Some of the programs that use the mount, as (pid, name), as far as this process
-    may see them."""
+    """The pid and name of some programs that use the mount, of those visible to this process."""
     found: list[tuple[int, str]] = []
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         if len(found) < USERS_MAX and _uses(pid, mountpoint):
@@ -185,8 +184,7 @@ def _uses(pid: int, mountpoint: str) -> bool:
 
 
 def kept_by(device: str) -> list[tuple[int, str]]:
-    """The mount namespaces besides this one that have that device: a process of each, as (pid,
-    name), as far as this process may see them."""
+    """The pid and name of one visible process in each other mount namespace with that device."""
     found: list[tuple[int, str]] = []
     seen = [os.readlink("/proc/self/ns/mnt")]
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):

@@ -2,11 +2,12 @@
 
 A new inode has its directory's storage class. So this matters only where a file or directory has a
 key of its own, which its parent lacks. Swap files and backups that are named after such a file get
-its class, too. If idleness has given it the key, they also get its home class, and so can return.
+its class, too. If the file got that class by being moved while idle, they also get its *home*
+class, to which it can return.
 
 Invariants: only an inode without a key changes its class, and only to one with a key. A wrong guess
-therefore encrypts too much, never too little. Memory is bounded: the oldest notes go first.
-If the class cannot be set, the call fails and the names stay as they were.
+therefore encrypts too much, never too little. Memory is bounded: the oldest entries are dropped
+first. If the class cannot be set, the call fails and the names stay as they were.
 """
 
 from __future__ import annotations
@@ -61,11 +62,11 @@ class OwnKeys:
 
     @property
     def has_vacated(self) -> bool:
-        """Whether any name may hand its key to its next file."""
+        """Whether any name has lost a file whose key the next file under that name may inherit."""
         return not self._vacated.is_empty
 
     async def vacating(self, name: Name) -> None:
-        """The name is about to lose its file."""
+        """Remember the key of the file that is about to lose this name, if it has its own."""
         if self._backend.is_plain(*name):
             return
         found = await found_at(self._backend, *name)
@@ -74,7 +75,7 @@ class OwnKeys:
             self._vacated.put(name, (own, until_ns))
 
     def renaming(self, rename: Rename, pid: int) -> AbstractAsyncContextManager[None]:
-        """The block carries out the rename. Nothing is awaited after it."""
+        """A context in which to carry out the rename. Leaving it does not yield."""
         return _Renaming(self, rename, pid)
 
     async def _before_rename(self, rename: Rename) -> None:
@@ -105,7 +106,7 @@ class OwnKeys:
     async def created(
         self, operation: Create | MakeDirectory, made: Attributes, pid: int
     ) -> Attributes:
-        """To be called before anything is written. Returns the new inode's present attributes."""
+        """Encrypt a new inode if needed, before any write. Returns its current attributes."""
         has_notes = not (
             self._vacated.is_empty and self._refused.is_empty and self._originals.is_empty
         )
@@ -155,7 +156,7 @@ class OwnKeys:
     # -- keys
 
     async def _encrypt(self, new: Attributes, wanted: _Protection, caller: Credentials) -> None:
-        """Another user's file keeps its class. So does any, if that class has been removed.
+        """Give the inode the wanted class, unless it is another user's or the class was removed.
 
         A credential cannot set classes. Its call fails, so that no data loses its key.
         """
@@ -185,13 +186,13 @@ class OwnKeys:
         return _Protection(found.storage_class, await self._home_of(found))
 
     async def _home_of(self, file: Attributes) -> int | None:
-        """Only a cluster moves idle files."""
+        """The file's home class, if any. Only a real cluster moves idle files."""
         return await home_of(self._backend, file) if isinstance(self._backend, Client) else None
 
 
 @dataclass(slots=True)
 class _Renaming:
-    """A class, since `asynccontextmanager` would add almost a tenth to the time of each rename."""
+    """The context of `OwnKeys.renaming`. `asynccontextmanager` would slow renames by a tenth."""
 
     keys: OwnKeys
     rename: Rename

@@ -29,7 +29,7 @@ from fuse.errors import refusal
 
 
 def original(inode: int) -> int:
-    """Return the client's number for one of the kernel."""
+    """Return the client's inode number for the kernel's, which may be a twin."""
     return inode & ~LINK if is_link(inode) else inode
 
 
@@ -60,7 +60,7 @@ class Past:
         return _shown_in(inode, await self._client.attributes(original(inode)))
 
     async def read_directory(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
-        """A list leaves out the snapshots that lack its directory."""
+        """Read a directory. `DIR/.snapshots` omits the snapshots in which DIR does not exist."""
         while True:
             page = await self._client.read_directory(original(inode), after_cookie, limit)
             shown = [entry for one in page.entries if (entry := await self._listed(inode, one))]

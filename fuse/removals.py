@@ -20,16 +20,16 @@ from dataclasses import dataclass, field
 
 from fuse.processes import process_of
 
-THREADS_MAX, LISTINGS_MAX = 256, 512  # that are remembered, and for each process
-BUSY_NS = 10 * 10**9  # a program that has removed a name so recently is still at it
-MANY = 256  # removals, after which it may list the rest
-AHEAD_NS = 10 * 10**9  # by so much a listing counts before the program's next removal, at most
+THREADS_MAX, LISTINGS_MAX = 256, 512  # threads remembered; listings for each process
+BUSY_NS = 10 * 10**9  # a program that has removed a name so recently is still removing
+MANY = 256  # after this many removals, a new listing counts as a continuation
+AHEAD_NS = 10 * 10**9  # a listing is dated at most this long before the next removal
 
 
 @dataclass(slots=True)
 class _Listing:
     at_ns: int
-    removals: int  # of the program, before
+    removals: int  # the program's count of removals at the time of the listing
 
 
 @dataclass(slots=True)

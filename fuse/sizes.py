@@ -196,7 +196,7 @@ class Sizes:
         """Carry out the SETATTR of an open file. The caller answers in the same step.
 
         No page cache read is answered during a truncation, so no further page can become dirty. The
-        kernel would not write it back, and a recall could not drop it.
+        kernel would not write such a page back, and a recall could not drop it.
         """
         with file.truncating() if truncates else nullcontext():
             await _settle(file, pid, truncates=truncates)
@@ -214,7 +214,8 @@ class Sizes:
         self._setting[inode] = None
         try:
             found = await change()
-            has_waited = await self._known.until_raised(inode)  # it could undo a truncation
+            # A pending raise could undo a truncation.
+            has_waited = await self._known.until_raised(inode)
             if not has_waited and self._setting.get(inode) is None:
                 return found
             self._setting[inode] = None

@@ -91,8 +91,8 @@ class MountSpace:
 
         Raises if the kernel wants to undo a failed write (`fuse._coherence.truncations`). A write
         with O_DIRECT that fails before its first request, as with EFAULT, cannot be recognised. But
-        its question has got the file, so it names the present size. Such a truncation is done
-        without letting the file go, and only frees the space behind the end.
+        its check of `security.capability` has acquired ownership, so it names the true size. Such a
+        truncation is done without releasing ownership, and only frees the space past the end.
         """
         handle, size_bytes = self._handles.get(number), operation.size_bytes or 0
         file, lease = self._files.of(handle), lease_of(handle.file)

@@ -32,8 +32,7 @@ Serve = Callable[[Callable[[], None]], int]
 
 
 def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
-    """Run one mount process after the other, until one ends without an error. Returns its exit
-    code.
+    """Restart the mount's process until one ends without an error. Returns its exit code.
 
     `serve` is called in each process. It returns the exit code, and calls its argument once the
     mount answers. `ready` is called in this process when the first mount answers. If the first one

@@ -2,29 +2,29 @@
 
 pyfuse3 runs up to `max_tasks` tasks. Each waits until /dev/fuse is readable, reads one request and
 handles it. pyfuse3's own waiter takes a lock, registers with epoll and reschedules for every
-request, which costs about 20 µs. The waiter in this module looks first: if there is a request
-already, the task goes on at once. After an answer it keeps looking for 50 µs. A busy program asks
-again as soon as it is awake, and to sleep and be woken costs as much. Then it waits in place, if
-the event loop is idle (`dfs.runtime.real.scheduler`).
+request, which costs about 20 µs. The waiter in this module polls first: if there is a request
+already, the task goes on at once. After an answer it keeps polling for 50 µs. A busy program asks
+again as soon as it is awake, and to sleep and be woken costs as much. Then it blocks without
+returning to the event loop, if that is idle (`dfs.runtime.real.scheduler`).
 
 The waiter replaces two private functions of pyfuse3, which pyfuse3 looks up by name at each use.
 If a name is missing, the mount runs with pyfuse3's waiter.
 
 The read that follows may block the whole event loop if there is nothing to read. So these rules
 must hold:
-1. Between the look that has found a request and the return of `wait` nothing is awaited.
+1. Between the poll that has found a request and the return of `wait` nothing is awaited.
 2. If a task leaves with a request and nobody watches the descriptor, one parked task is woken to
    watch it. Otherwise new requests would wait for the first task's handler.
 3. A task that keeps finding requests yields now and then, so that other tasks run.
 4. Requests go to as few tasks as possible. pyfuse3 asks for another task with each request, up to
-   `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task.
-   While a notice about an open file is in flight, there is no such limit: any unread request may
-   hold a lock that the notice waits for (`fuse._coherence`).
+   `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task. While a FUSE
+   notification about an open file is in flight, there is no such limit: any unread request may hold
+   a lock that the notification waits for (`fuse._coherence`).
 5. When the connection has ended (error condition on the descriptor, an aborted read, `end`, or
    pyfuse3 closing it), all tasks return. Otherwise pyfuse3's main would never return, or would
    raise before the mount has made its data durable.
 
-If a caller dies between the look and the read, the kernel withdraws its request. The read then
+If a caller dies between the poll and the read, the kernel withdraws its request. The read then
 returns at once (`fuse.calls.never_block`), unless the compiled part is missing.
 
 When a run of small writes is due, it gets the requests first (`fuse.runs`). So does a run of reads,
@@ -56,7 +56,7 @@ log = logging.getLogger(__name__)
 STOCK_NAME, LOOP_NAME = "_wait_fuse_readable", "_session_loop"
 REQUESTS_PER_YIELD = 32  # at some 15 µs each, other tasks wait half a millisecond at most
 LOOKS_MAX = 20
-# Looks after an answer, of a little less than 1 µs each. With a single processor the programs need
+# Polls after an answer, of a little less than 1 µs each. With a single processor the programs need
 # that time.
 LOOKS_ON = 60 if len(os.sched_getaffinity(0)) > 1 else 0
 _ENDED = select.POLLERR | select.POLLHUP | select.POLLNVAL
@@ -79,10 +79,10 @@ class Waiter:
         self._watched = False  # a task is in wait_readable, or was woken to go there
         self._ended = False
         self.ended = trio.Event()  # set when `_ended` becomes true
-        self.has_request = False  # one was put back, which the descriptor does not show
-        self.is_paused = False  # for good: further requests stay in the kernel
+        self.has_request = False  # a request was put back, which polling does not show
+        self.is_paused = False  # permanently: further requests stay in the kernel
         self._since_yield = 0
-        self._looks_on = 0  # looks left since the last request
+        self._looks_on = 0  # polls left since the last request
         self._lanes: KernelReads | None = None
         self._is_asleep = False  # a task is in wait_readable, and `_wake` has not ended that
         self._notices: Notices | None = None
@@ -153,7 +153,7 @@ class Waiter:
             trio.lowlevel.reschedule(self._parked.popleft())
 
     def _is_readable(self) -> bool:
-        """Look for a request, without waiting for long. Notices the end of the connection."""
+        """Poll briefly for a request. Detects the end of the connection."""
         events = self._poll.poll(0)
         while not events and self._looks_on:
             self._looks_on -= 1
@@ -172,7 +172,7 @@ class Waiter:
         is_left = self._runs.answer(self._descriptor)
         self._since_yield += 1 + self._runs.writes + self._runs.questions - before
         if not is_left:
-            self._looks_on = 0  # the run has looked
+            self._looks_on = 0  # the run has polled already
         return is_left
 
     def _serve_lanes(self, lanes: KernelReads) -> bool:
@@ -187,11 +187,11 @@ class Waiter:
         return taken > 0 and not left
 
     def _stop_looking(self) -> None:
-        """The program has no answer yet, so it will not ask again at once."""
+        """Stop polling: a lane has the program's read, so no next request follows at once."""
         self._looks_on = 0
 
     def _wake(self) -> None:
-        """Have the watching task look again. A cancel scope would cost each of its waits."""
+        """Wake the watching task. A cancel scope would add overhead to each of its waits."""
         if self._is_asleep and not self._ended:
             self._is_asleep = False
             trio.lowlevel.notify_closing(self._descriptor)

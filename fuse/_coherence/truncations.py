@@ -8,8 +8,7 @@ capability check ("question"), and the kernel's does not.
 The kernel's truncation is refused. It ignores that, and a program that was misjudged gets an error.
 Nothing needs undoing: the parts of a write come one by one, so a failed call has written none.
 
-Only an O_RDWR | O_DIRECT write that fails before its first request passes for a program's
-truncation. Its capability check has acquired ownership, so the size that it names is the true one.
+`fuse.space` handles the one case that cannot be recognised.
 """
 
 from __future__ import annotations

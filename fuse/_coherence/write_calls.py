@@ -12,8 +12,8 @@ overtake it. Therefore each check keeps ownership here for up to `QUESTION_S`, b
 
 Invariants:
 - Once a call has ended for which a recall waits, no new one begins before ownership is released.
-- A call that stalls loses ownership. If another client then changes the file, the call's next
-  request is refused, and the kernel reports a short write.
+- A call that stalls no longer delays the release. If another client then changes the file, the
+  call's next request is refused, and the kernel reports a short write.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def invalid(text: str) -> RefusedError:
 
 
 def refusal_of(error: BaseException) -> RefusedError | None:
-    """None for an error in this program."""
+    """The gRPC refusal for an exception; None if it is a bug in this program."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, Failure) and error.code is not Code.ERRNO:
@@ -95,9 +95,10 @@ class _Job:
 
 
 class Jobs:
-    """Work goes on if its call ends. A repeated call waits for it, and any other one is refused.
+    """Runs work that continues when its gRPC call ends.
 
-    An error that no call has waited for is the answer to the next one.
+    A repeat of the call waits for the work, and any other call with its key is refused. An error
+    that no call has waited for is the answer to the next one.
     """
 
     def __init__(self, nursery: trio.Nursery) -> None:

@@ -195,7 +195,7 @@ class Controller:
     # -- snapshots
 
     async def _create_snapshot(self, request: m.CreateSnapshot) -> m.OneSnapshot:
-        """A large one is answered as not ready, and is copied meanwhile."""
+        """Create a snapshot. A large one is reported as not ready while it is being copied."""
         require(name=request.name, source_volume_id=request.source_volume_id)
         if _own(request.parameters):
             raise invalid("a VolumeSnapshotClass of dfs has no parameters")

@@ -37,8 +37,9 @@ class Devices:
         for directory in (self.mounts, self._peers):
             directory.mkdir(0o700, parents=True, exist_ok=True)
         self.held, self.ended = dict[str, int](), set[str]()
-        self.is_complete = False  # it has all that its peers have
-        self.guard, self._looking = threading.Lock(), threading.Lock()  # `guard`: none is closed
+        self.is_complete = False  # `held` has all descriptors that the peers have
+        # No descriptor is closed while another thread holds `guard`.
+        self.guard, self._looking = threading.Lock(), threading.Lock()
         # The path of a socket is limited to 107 bytes.
         self._short = f"/proc/self/fd/{os.open(self._peers, os.O_PATH)}"
         self._name, listener = secrets.token_hex(8), _socket()

@@ -229,7 +229,7 @@ class Node:
 
 
 async def _blocking(work: Callable[..., T], *arguments: object) -> T:
-    """A mount may keep it waiting for long, so it holds up no other call."""
+    """Run `work` in a thread of its own, so that a hung mount holds up no other call."""
     limiter = trio.CapacityLimiter(1)
     return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True, limiter=limiter)
 
@@ -257,7 +257,7 @@ def _flags(capability: m.VolumeCapability) -> list[str]:
 
 
 def _must_be_the_kubelets(directory: str) -> None:
-    """The kubelet has made it. In a directory that is made here, no pod would see the mount."""
+    """Fail unless the kubelet's directory exists. No pod would see a mount in one made here."""
     if not os.path.isdir(directory):
         text = f"the driver does not see the kubelet's directory {directory}: set csi.kubeletDir"
         raise RefusedError("FAILED_PRECONDITION", f"{text} in the chart to its real --root-dir")

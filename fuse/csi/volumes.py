@@ -52,7 +52,7 @@ NUMBER_ENDS = {"mode": 0o10000, "uid": ID_END, "gid": ID_END, "files": 10**15}  
 
 
 class Record(msgspec.Struct, frozen=True):
-    """How it was asked for. `source` is an id. A snapshot has a time, and its volume's size."""
+    """The creation request. `source` is an id. A snapshot has a time, and its volume's size."""
 
     parameters: dict[str, str] = {}
     source: str = ""
@@ -90,7 +90,7 @@ class Settings:
 
 
 def _number(name: str, text: str) -> int:
-    """Templates write large numbers with an exponent."""
+    """Parse a numeric parameter. Templates write large numbers with an exponent."""
     if name == "mode":
         if re.fullmatch(r"(0o?)?[0-7]{3,4}", text):
             return int(text, 8)
@@ -103,7 +103,7 @@ def _number(name: str, text: str) -> int:
 
 
 def id_in(folder: str, name: str) -> str:
-    """A name that is no short and plain one is replaced by its hash."""
+    """The id of a name in the folder. A long or unusual name is replaced by its hash."""
     is_plain = re.fullmatch(r"[A-Za-z0-9][\w.-]*", name, re.ASCII)
     return f"{folder}/{name if is_plain and len(folder + name) < ID_MAX else _key(name)}"
 
@@ -162,7 +162,7 @@ class Volumes:
                     yield found
 
     async def capacity(self, volume: Found) -> int:
-        """0: it has no limit."""
+        """The volume's size limit; 0 for none."""
         quota = await quota_trees.quota_of(self, volume.attributes.inode)
         return quota.bytes_max if quota else 0
 
@@ -174,7 +174,7 @@ class Volumes:
         return max([(await one.stat_fs()).available_bytes for one in await self._answering()])
 
     async def _answering(self) -> list[Client]:
-        """Shard 0 is waited for."""
+        """The clients of the shards that answer. Shard 0 is always included."""
         others = await self.client.clients(lambda _: None) if self.client.shards[1:] else ()
         return list(dict.fromkeys((self.client.first_client, *others)))
 
@@ -275,7 +275,7 @@ class Volumes:
         return known[name]
 
     async def _folder(self, path: str) -> int:
-        """New ones are for root alone, since everybody may change a volume."""
+        """Find or create a folder. New ones are root's alone, since anybody may change a volume."""
         names = path.encode().split(b"/")[1:]
         found = await self._files.descend(self.client.root_inode, names, make=True)
         assert found is not None
@@ -290,7 +290,7 @@ class Volumes:
         return f"{_key(id)}-{self._files.env.random.token(8).hex()}"
 
     async def _remove_attempts(self, id: str) -> None:
-        """Each loses its name first. So another process that is still at work cannot finish it."""
+        """Remove unfinished attempts. Each loses its name first, so no process can finish it."""
         if (making := await self.find(self._making)) is not None:
             at, files = making.attributes.inode, self._files
             prefix = _key(id).encode()

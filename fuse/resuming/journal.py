@@ -1,11 +1,12 @@
 """Keeps each answered write on the local disk until the cluster has it.
 
 Invariant: the journal has writes of a file only while this client owns that file. So nobody else
-can change it before this client's lease has ended, and the fact `("valid",)` says when that is at
-the earliest. A file whose ctime is older takes its writes again without harm (`takeover`).
+can change it before this client's lease has ended, and the entry `("valid",)` in `state.Facts` says
+when that is at the earliest. A file whose ctime is older takes its writes again without harm
+(`takeover`).
 
 Writes that a replay has not stored yet, as for lack of space, stay here as well. Others may change
-their file meanwhile, so the fact `("valid", INODE)` keeps the time of the lease that they had.
+their file meanwhile, so the entry `("valid", INODE)` keeps the time of the lease that they had.
 
 A file's writes are in segments `INODE.NUMBER.writes`, in the order of their numbers. A segment has
 the magic `DFSWRITE` and the version 1, in one byte. Each write follows as `_HEAD` (offset, length,
@@ -63,7 +64,7 @@ def writes_in(path: Path) -> Iterator[Write]:
 
 
 def valid_until_ns(client: Client) -> int:
-    """In whole seconds, so that it seldom changes."""
+    """When the client's leases expire, rounded down to seconds so that it seldom changes."""
     return (client.now_ns() + int(client.shared.leases.left_s() * NS)) // NS * NS
 
 
@@ -75,7 +76,7 @@ class _File:
 
 
 class Journal:
-    """The journal of one process. `run` has to run."""
+    """The journal of one process. `run` must be running while it is used."""
 
     def __init__(self, client: Client, directory: Path, facts: Facts) -> None:
         self._client, self._leases = client, client.shared.leases
@@ -139,7 +140,7 @@ class Journal:
         await self.settle((inode,))
 
     def _may_keep(self, inode: int) -> bool:
-        """The journal is not encrypted, so it leaves out files whose storage class has a key."""
+        """Whether the file may be journaled. Encrypted ones may not: the journal is plain."""
         row = self._leases.held.inode(inode)
         return row is not None and not key_of(row.storage_class)
 
@@ -185,7 +186,7 @@ class Journal:
         return list(file.paths)
 
     def _drop(self, inode: int, paths: list[Path]) -> None:
-        """The oldest go first: an old segment without the later ones would undo those."""
+        """Delete segments, oldest first: replaying an old one alone would undo the later ones."""
         if (file := self._files.get(inode)) is None:
             return
         while file.paths and file.paths[0] in paths:
@@ -205,7 +206,7 @@ class JournaledFile:
         self.settled, self.lease, self.caller = file.settled, file.lease, file.caller
         self.leave, self.flush = file.leave, file.flush
         journal.open.setdefault(self.inode, []).append(file)
-        # By request, the data of an append, and who is told where it will go, and then DONE.
+        # request -> the data of an append, and a callback that gets its offset and then DONE
         self.announce: dict[int, tuple[Buffer, Callable[[int], None]]] = {}
 
     def write_at_once(
@@ -241,7 +242,7 @@ class JournaledFile:
         await self._journal.settle((self.inode,), self._file.sync)
 
     async def close(self) -> None:
-        """A file that is closed may lose its lease unasked."""
+        """Empty the journal and close. A closed file may lose its lease without a recall."""
         try:
             await self._settle()
         finally:

@@ -1,6 +1,6 @@
 """Records what the kernel holds, and makes sure that a request which it repeats has one effect.
 
-The facts:
+The entries that it keeps in `fuse.resuming.state.Facts`:
 
     ("handle", NUMBER)            inode and flags of an open file
     ("opener", NUMBER)            the uid that has opened it, unless that is 0
@@ -105,7 +105,7 @@ class _RecordedLocks(MountLocks):
 
 
 class ResumableOperations(Operations):
-    """The client has to commit each change of names before it returns."""
+    """Handlers that survive a restart. The client must commit name changes synchronously."""
 
     def __init__(
         self, journal: Journal, facts: Facts, client: Client, *arguments: Any, **how: Any
@@ -219,7 +219,7 @@ class ResumableOperations(Operations):
         return await super()._set_attributes(operation, ctx)
 
     def _directory(self, number: int) -> Directory:
-        """An open directory has no state that matters, so one of the last process is made anew."""
+        """The open directory. One of the previous process has no needed state, and is recreated."""
         if number not in self._directories:
             inode = inode_of_request()
             self._directories[number] = Directory(self._backend, self._kernel_cache, inode)
@@ -239,7 +239,7 @@ class ResumableOperations(Operations):
 
     @handler
     async def rename(self, parent: InodeT, name: FileNameT, *rest: Any) -> None:
-        """An exchange cannot be told from its result, and a second one would undo it."""
+        """Rename. An exchange is recorded first, since repeating it would undo it."""
         if rest[2] & RENAME_EXCHANGE:
             (number, _), key = this_request(), ("exchanged", parent)
             inode = (await self._client.lookup(parent, name)).inode

@@ -102,7 +102,7 @@ class Resumed(Mounting):
             _exit(1)
 
     async def _end_when_replaced(self, task_status: trio.TaskStatus[None]) -> NoReturn:
-        """Another node may have taken the volume while this one was silent."""
+        """Exit as soon as another node has taken the volume, as it may if this one was silent."""
         wanted = Wanted.read(self._directory)
         assert self._client.shared.recovery is not None
         self._client.shared.recovery.objection = partial(writers.objection, wanted)
@@ -158,7 +158,7 @@ class Resumed(Mounting):
         self.kernel_cache.doubt_sizes()
 
     def _invalidate_earlier_acls(self) -> None:
-        """They came under the last session's leases, so nobody would recall them."""
+        """Invalidate ACLs cached under the previous session's leases, which nobody would recall."""
         acls = self.kernel_cache.acls
         for (inode,) in self._facts.keys("acl"):
             acls.add(inode)
@@ -171,7 +171,7 @@ class Resumed(Mounting):
             if self._waiter is not None and not self._waiter.ended.is_set():
                 self._stop_lanes()  # their reads reach handlers during the next wait
                 await self._hand_over()
-                if is_at_least(_RESENDS):  # otherwise a fill that is left unanswered would fail
+                if is_at_least(_RESENDS):  # otherwise a read that is left unanswered would fail
                     await self.kernel_cache.files.drop_for_good()
                 self._waiter.is_paused = True
                 await self.kernel_cache.files.settle_all()
@@ -192,7 +192,7 @@ class Resumed(Mounting):
         _exit(0)
 
     async def _return_leases(self) -> None:
-        """Otherwise whoever needs one has the session ended, and its locks with it."""
+        """Return all leases. An unanswered recall would end the session, and its locks with it."""
         if self._waiter is not None and not self._waiter.ended.is_set():
             trust_s = max(self._config.kernel_trust_s, self._config.kernel_trust_names_s)
             await self._env.clock.sleep(trust_s)
@@ -202,11 +202,11 @@ class Resumed(Mounting):
     async def _end_session(self) -> None:
         if mountpoints.has_ended(self._descriptor):
             await super()._end_session()
-        else:  # an error is on its way to `run`, unless a notice holds it up
+        else:  # an error is on its way to `run`, unless a blocked FUSE notification holds it up
             threading.Timer(FINISH_S, _exit, (1,)).start()
 
     def _abort(self) -> None:
-        """The kernel has ended the connection already."""
+        """Do nothing: the kernel has ended the connection already."""
 
 
 def _refuse_earlier(descriptor: int) -> None:
@@ -236,7 +236,7 @@ def _remove_durably(path: Path) -> None:
 
 
 def _exit(code: int) -> NoReturn:
-    """An orderly end would close the session, and answer the waiting requests with errors."""
+    """Exit at once. An orderly end would close the session, and fail the waiting requests."""
     logging.shutdown()
     os._exit(code)
 
@@ -244,8 +244,8 @@ def _exit(code: int) -> NoReturn:
 def _lock(directory: Path) -> bool:
     """Hold the directory's lock until this process is killed or ends.
 
-    One of its threads may outlast that: a notice waits in the kernel until the next process has
-    answered a request. So the lock belongs to a thread with descriptors of its own.
+    One of its threads may outlast that: a FUSE notification waits in the kernel until the next
+    process has answered a request. So the lock belongs to a thread with descriptors of its own.
     """
     locked = Future[bool]()
 

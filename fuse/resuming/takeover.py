@@ -1,9 +1,9 @@
 """Gives a new process the open files, locks and unwritten data of the last one.
 
 The order matters. Locks and nameless files come first, since writing ends the last session. If it
-has ended already, its remains have them (`docs/internals/replay.md`). Writes that cannot be
-repeated are saved aside. What cannot be restored is never passed over in silence: its handles fail
-with EIO until they are closed.
+has ended already, the masters still have a record of them, the session's *remains*
+(`docs/internals/replay.md`). Writes that cannot be repeated are saved aside. What cannot be
+restored is never passed over in silence: its handles fail with EIO until they are closed.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ ANY_SEQUENCE = 2**56  # the last process's numbers are not recorded
 async def take_over(
     client: Client, directory: Path, facts: Facts, operations: ResumableOperations
 ) -> None:
-    """Raises Failure while the cluster cannot be reached. It can then be repeated."""
+    """Restore the previous process's state. May be repeated if it raises Failure."""
     handles = {key[0]: facts.get(tuple[int, int], "handle", *key) for key in facts.keys("handle")}
     inodes = {one[0] for one in handles.values() if one} | journal.segments(directory).keys()
     sessions, held = client.shared.sessions, list[int]()
@@ -77,7 +77,7 @@ def _opener(facts: Facts, handle: int) -> int:
 
 
 def _bar_files(directory: Path, facts: Facts, handles: dict[int, tuple[int, int] | None]) -> None:
-    """Note the files that a lost lock may have guarded (J12).
+    """Note the files that a lost lock may have guarded (J12 in `docs/internals/replay.md`).
 
     Two facts let a later process go on with that:
 
@@ -97,7 +97,7 @@ def _bar_files(directory: Path, facts: Facts, handles: dict[int, tuple[int, int]
 
 
 async def _inherit_locks(client: Client, facts: Facts, operations: ResumableOperations) -> set[int]:
-    """Returns the files whose locks are lost."""
+    """Take over the previous process's locks. Returns the files whose locks are lost."""
     found = {at: one for (at,) in facts.keys("locks") if (one := facts.get(HeldLocks, "locks", at))}
     before, lost = facts.get(int, *journal.SESSION), set(found)
     if before:
@@ -141,7 +141,7 @@ async def save_aside(client: Client, directory: Path, reason: str) -> None:
 
 
 async def _rescue(client: Client, state: Path, inode: int, paths: list[Path], reason: str) -> None:
-    """The volume's root gets the folder, since the journal does not know the file's directory."""
+    """Save a file's writes in a rescue folder in the volume's root: its directory is unknown."""
     top = Wanted.read(state).inode
     rescue = Rescue(client, os.uname().nodename, Circumstances({inode: Origin(top)}, {}), top)
     writes = (write for path in paths for write in journal.writes_in(path))
@@ -189,7 +189,7 @@ async def _replay_file(client: Client, inode: int, paths: list[Path], facts: Fac
 async def _write_again(
     client: Client, file: OpenFile, writes: Iterable[journal.Write], facts: Facts
 ) -> bool:
-    """Returns whether the file has all of them now.
+    """Repeat a file's journaled writes. Returns whether the file has all of them now.
 
     If others have changed the file since, nothing of theirs is overwritten. Appends are then
     appended again, unless they are there. Two facts let a later process repeat this:
