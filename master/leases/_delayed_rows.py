@@ -1,8 +1,8 @@
 """Answers the requests for rows that cannot be answered at once.
 
 Such a request waits for recalls, or for its turn in a queue (`master.leases._queued_requests`).
-Invariant: an answer is built and returned in one step, in which this master leads and no other
-session owns any of its rows.
+Invariant: an answer is built and returned without yielding, at a time when this master leads and no
+other session owns any of its rows.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Remembers for operators which mounts a file's writer waits for, to tell them its new sizes.
+"""Records, for operators, which mounts delay a file's writer because they follow its size.
 
 Every method takes `now`, in seconds of boottime. The memory is bounded.
 """
@@ -31,7 +31,7 @@ class Followed:
 
 
 class Followers:
-    """The announcements of one leadership."""
+    """The size announcements (`master.leases.sizes`) of one leadership."""
 
     def __init__(self) -> None:
         self._files = LruCache[int, Followed](most_entries=REMEMBERED)

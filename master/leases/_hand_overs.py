@@ -1,8 +1,8 @@
 """Tells an inode's new owner what the last one knew, and whether others use it, too.
 
 An owner may leave a *clean tail*: no chunk has bytes beyond the file's end. The next owner can then
-write behind a gap without truncating first. Invariant: a note of a clean tail reaches at most one
-owner, the very next one. So none is left if that one dies with such bytes.
+write past the end, leaving a hole, without truncating first. Invariant: a note of a clean tail
+reaches at most one owner, the very next one. So none is left if that one dies with such bytes.
 
 Pure bookkeeping of one leadership. Whatever is forgotten costs only time.
 """
@@ -24,7 +24,7 @@ from master.leases.table import LeaseTable
 class _Left:
     session: int
     clean_version: int | None  # the `data_version` with a clean tail
-    is_counted: bool  # as a loss, by `Contention`
+    is_counted: bool  # `Contention` has counted this change of owner
 
 
 class HandOvers:
@@ -36,7 +36,7 @@ class HandOvers:
         contention: Contention,
         following: Callable[[int, int], Collection[int]],
     ) -> None:
-        """`following` has the sessions, besides one, that want an inode's new sizes."""
+        """`following(inode, session)` lists the other sessions that want the inode's new sizes."""
         self._table, self._contention, self._following = table, contention, following
         self._left = LruCache[int, _Left](most_entries=REMEMBERED)
         self.repairs = 0  # see `Rows.repairs`
@@ -49,14 +49,14 @@ class HandOvers:
         *,
         lost_at: float | None = None,
     ) -> None:
-        """The session gives the inode up. With `lost_at`, another one is about to change it."""
+        """Record that an owner gives the inode up. With `lost_at`, another wants to change it."""
         if self._table.owner(inode) == session:
             self._left.put(inode, _Left(session, clean_tails.get(inode), lost_at is not None))
             if lost_at is not None:
                 self._contention.note_loss(inode, lost_at)
 
     def added_to(self, rows: Rows, message: GetRows, now: float) -> Rows:
-        """Complete an answer. Each answer that grants ownership has to come here, sent or not."""
+        """Add these hints to a reply. Call it for each reply that grants ownership, sent or not."""
         session = message.session
         owned = {one.inode: None for one in rows.inodes if one.owned}
         asked = [one.inode for one in message.wanted if one.own and one.inode in owned]

@@ -7,8 +7,9 @@ Only the first request of a queue recalls the inode. Invariants:
   request of an owner is answered at once.
 - A request leaves the queue with a lease, unless there is none to be had. One for a directory waits
   for changes in progress only if it says so. Otherwise its client turns to the gate.
-- An operation at the gate does not queue: it follows the present turn. But while the first request
-  waits only for such operations, new ones wait for it. So neither side starves the other.
+- An operation at the gate does not queue: it goes right after the current holder. But while the
+  first request waits only for such operations, new ones wait for it. So neither side starves the
+  other.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from master.leases.lease_clock import LeaseClock
 from master.leases.postponed import Postponed
 from master.shared import Shared
 
-LOOK_S = 0.02  # between two looks at what ends without a notice, such as a reservation
+LOOK_S = 0.02  # polling interval for what ends without an event, such as a reservation
 
 # Builds an answer from the present rows, and grants what leases it can.
 Build = Callable[[], tuple[Rows, LeaseGranter]]
@@ -182,7 +183,10 @@ class QueuedRequests:
         return not is_reserved or self._postponed.is_busy(inode, session, now)
 
     async def _recall_open(self, inode: int) -> None:
-        """Recall a frozen file from all sessions that have it open. They have no lease on it."""
+        """Recall a file from all that have it open, and may cache it without a lease.
+
+        See `SizeRecovery.is_frozen`.
+        """
         sessions = [one for one in self._leases.holders.sessions() if self._has_open(one, inode)]
         if sessions:
             changing = Changing(inode, wholly=True)

@@ -6,8 +6,8 @@ is answered, so the latest request would win, and an early one could lose again 
 This is bookkeeping: `master.leases.leases` recalls and waits. Every `now` is in seconds of its
 clock. Invariants:
 
-- Places are ordered by when their clients began to wait. A client says so itself, so the order
-  survives a failover.
+- *Places* (queue entries) are ordered by when their clients began to wait. A client says so itself,
+  so the order survives a failover.
 - Only a request for one inode and nothing else has a place. It waits for no other inode, so queues
   cannot wait for each other.
 - While a queue has places, only the session of the first one gets a lease on the inode.
@@ -51,7 +51,7 @@ class Place:
     since: float
     kept_until: float = math.inf  # finite while its client has to ask again
     is_due: bool = False  # it is first, and waits only for changes that are in progress
-    moved: Broadcast = field(default_factory=Broadcast)  # its request has to look again
+    moved: Broadcast = field(default_factory=Broadcast)  # wakes its request
 
     def is_abandoned(self, now: float) -> bool:
         return now >= self.kept_until or self.connection.closed.is_set()
@@ -75,7 +75,7 @@ class LeaseQueues:
         return place
 
     def keep(self, place: Place, now: float) -> None:
-        """The request is refused for now. Its client will ask again."""
+        """Keep the place of a postponed request until its client asks again."""
         place.kept_until = now + KEPT_S
         self._wake_first_present(place.wanted.inode)
 
@@ -90,7 +90,7 @@ class LeaseQueues:
             self._queues.pop(inode, None)
 
     def note_granted(self, place: Place) -> None:
-        """The request has got its lease. Those that need no turn of their own follow at once."""
+        """Record a grant. If it was to a reader, all waiting readers move to the front."""
         queue = self._queues.get(place.wanted.inode, [])
         for other in queue:
             if other.session == place.session:
@@ -112,7 +112,7 @@ class LeaseQueues:
         return first is not None and first.session != session
 
     def wake_due(self, inode: int) -> None:
-        """The inode's changes have ended."""
+        """Wake the first request if it only waits for the inode's changes, which have ended."""
         queue = self._queues.get(inode)
         if queue and queue[0].is_due:
             queue[0].moved.notify_all()
@@ -123,7 +123,7 @@ class LeaseQueues:
             self.first(inode, now)
 
     def _wake_first_present(self, inode: int) -> None:
-        """It may be first now, or has to watch the places that are kept before it."""
+        """Wake the first request that is not postponed: it is first, or must poll those ahead."""
         for place in self._queues.get(inode, ()):
             if place.kept_until == math.inf:
                 place.moved.notify_all()

@@ -1,6 +1,7 @@
 """Writes the access times that clients report into the log.
 
-No leases are recalled for that. Inodes that another client owns are left out.
+No leases are recalled for that, so a client may show an older access time, and nothing else may
+depend on one. Inodes that another client owns are left out.
 """
 
 from __future__ import annotations

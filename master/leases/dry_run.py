@@ -54,7 +54,7 @@ from master.state.machine import StateMachine
 from master.state.transaction import Transaction
 from master.tables import DENTRIES, QUOTAS
 
-CRASHED = "crashed"  # as `detail`: no record was found damaged, so the command may be at fault
+CRASHED = "crashed"  # a Failure's `detail`: no record is damaged, so the command may be at fault
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)
 COPYING = (Create, MakeDirectory, SetContents, SetAttributes, AllocateChunks, CommitWrite)
 LOSING_NAMES = (RemoveDirectory, Rename)

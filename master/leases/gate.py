@@ -181,8 +181,7 @@ class Gate:
     async def apply_owned(
         self, session: int, answered_below: int, operations: tuple[Numbered, ...]
     ) -> tuple[Answer, ...]:
-        """Commit operations that the session has carried out itself, on inodes that it owns, in
-        order.
+        """Commit, in order, operations that the session has carried out on inodes that it owns.
 
         The session owns what it has created as soon as this is applied. If it has changed an inode
         that it does not own, it is ended, and NO_SESSION is raised.
@@ -360,8 +359,8 @@ class Gate:
         without it. Otherwise the operation is refused. In the log it would end every master that
         has the same damaged row, and again at each start.
 
-        A limited session ends a master only by a damaged record. Its operation may have caused
-        any other error.
+        For a session with a credential the master exits only if a record is damaged, since the
+        session's operation may have caused any other error.
         """
         if failure.detail != CRASHED or credentials.of_session(self._tables, session) is None:
             self._exit_if_dispensable(failure)
@@ -408,8 +407,7 @@ class Gate:
         return (*named(change.numbered.operation), *change.numbered.forgotten)
 
     def _begin_asking(self, sender: Sender, change: _Change) -> RequestRecalls:
-        """An operation that was postponed returns with another number, so it is recognized by its
-        content."""
+        """Begin the recalls. A postponed operation is recognized by its content, not its number."""
         return self._leases.begin_asking(
             sender.session, (sender.session, change.numbered.operation)
         )
@@ -472,6 +470,6 @@ def _in_doubt(failure: Failure) -> Failure:
 
 
 def _postponed(change: _Change) -> Refused:
-    """The answer for now. The client sends the operation again under the same number."""
+    """The refusal that makes the client send the operation again under the same number."""
     text = f"operation {change.numbered.sequence} waits for clients that hold what it changes"
     return as_answer(Failure(Code.OVERLOADED, text))

@@ -39,8 +39,8 @@ class LeaseSource(Protocol):
 class LeaseGranter:
     """Grants the leases for one answer.
 
-    `conflicts` has what other sessions own of it. If there is anything, the answer cannot be sent
-    yet.
+    `conflicts` collects what has to be recalled from other sessions. The answer can be sent only if
+    it is empty.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class LeaseGranter:
             self._want(creator, Changing(inode, read=True))
 
     def pass_over(self, inode: int) -> None:
-        """Another session owns the inode, which was not asked for.
+        """Note that an unrequested inode is left out because another session owns it.
 
         It will be recalled if that session is asked for anything else.
         """
@@ -77,7 +77,7 @@ class LeaseGranter:
         self._besides.setdefault(owner, []).append(Changing(inode, read=True))
 
     def want_along(self, inode: int) -> None:
-        """The session would like to own the inode.
+        """Note that the session would like to own the inode, but does not need to.
 
         Others have to invalidate it if they are asked for anything else.
         """

@@ -1,9 +1,10 @@
 """Tracks which sessions may hold leases, when they were last heard, and what they have reported.
 
-A leadership begins with all sessions that the replicated state does not call silent. Each of them
-may hold leases that an earlier leader granted, until it has reported them, or has been silent for
-the time to live. Every method takes `now`, in seconds of boottime. Pure: `leases` decides what
-follows from a session's silence.
+A leadership begins with all sessions that the replicated state does not mark as silent. Each of
+them may hold leases that an earlier leader granted, until it has reported them, or has been silent
+for the time to live. That wait suffices: a leader confirms heartbeats only while no other master
+can lead. Every method takes `now`, in seconds of boottime. Pure: `leases` decides what follows from
+a session's silence.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from dfs.runtime import Env
 
-LOOK_S = 0.5  # seconds between two looks at the clock
-AWAY_S = 2.0  # after so many seconds without a look, this process has not run
+LOOK_S = 0.5  # seconds between two readings of the clock
+AWAY_S = 2.0  # after so many seconds without a reading, this process has not run
 
 
 class LeaseClock:
@@ -31,7 +31,7 @@ class LeaseClock:
         return at - self._away_s
 
     async def run(self) -> None:
-        """Look at the clock regularly, until cancelled."""
+        """Read the clock regularly, until cancelled."""
         while True:
             self.now()
             await self._clock.sleep(self._clock.about(LOOK_S))

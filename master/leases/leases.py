@@ -5,8 +5,8 @@ owns `table`, `holders` and the set of busy inodes. A lease ends in three ways: 
 back (`Recalled`, `ReturnLeases`), its session ends, or the session has been silent for the time to
 live. A silent client has stopped answering from its leases by then. The leader notes the silence in
 the replicated state, so that the next leader does not wait for that session. A silent session that
-owned an inode may have changed it. Such a session is ended before another client gets the inode, so
-none of its later messages counts.
+owned an inode may have changed it. Such a session is fenced at the chunkservers and ended before
+another client gets the inode, so nothing that it has sent can land after the other client's writes.
 """
 
 from __future__ import annotations
@@ -87,8 +87,8 @@ class Leases:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self.lease_clock = LeaseClock(shared.env)
         known = queries.sessions(self._tables)
-        # Sessions that are silent, or may be, in the replicated state. Each note has its own
-        # object.
+        # Sessions that the replicated state marks as silent, or soon may. The value identifies one
+        # `NoteSilence`, so that a task can tell whether another one has followed it.
         silent = (session for session in known if queries.is_silent(self._tables, session))
         self._noted_silent: dict[int, object] = dict.fromkeys(silent)
         heard = [session for session in known if session not in self._noted_silent]
@@ -100,7 +100,7 @@ class Leases:
         self.closed_slots = Counter[int]()  # the same for all inodes of a snapshot
         self.is_pausing = False  # a snapshot is being taken: clients must not write
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
-        self._withholds = False  # all inodes of the present are busy
+        self._withholds = False  # all inodes outside of snapshots are busy
         self._postponed = Postponed()
         self.queues = LeaseQueues()
         self.queued = QueuedRequests(shared, self, self._postponed, self._has_open)
@@ -123,8 +123,8 @@ class Leases:
         # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
-        self.announce_sizes: Callable[[Container[int] | None], Awaitable[None]]  # `SizeRelay`'s
-        self.commit_end: Callable[[int], Awaitable[None]]  # of a session: `RemainsKeeper`'s
+        self.announce_sizes: Callable[[Container[int] | None], Awaitable[None]]  # by `SizeRelay`
+        self.commit_end: Callable[[int], Awaitable[None]]  # set by `RemainsKeeper`
         # Drops the numbers that the gate has reserved.
         self.forget_numbers: Callable[[], None] = required(lambda: None)
         # The rules for sessions with a credential: see `master.access`.
@@ -174,7 +174,7 @@ class Leases:
         return self.hand_overs.added_to(rows, message, self._now()), granter
 
     def _refuse_writer_of_held(self, message: GetRows, credential: Credential | None) -> None:
-        """A writer asks for its file alone, and would go on asking. Raises EROFS."""
+        """Raise EROFS for a writer in a volume that is being moved, or it would retry for ever."""
         if len(message.wanted) != 1 or not (one := message.wanted[0]).own or one.along:
             return
         if self.is_held(one.inode) and not self.owns(message.session, one.inode):
@@ -198,7 +198,7 @@ class Leases:
         return holders.connection(session) is connection and holders.all_reported()
 
     def may_own(self) -> bool:
-        """Whether sessions may become owners. At a mirror they never do (M4)."""
+        """Whether sessions may become owners. At a mirror, which is read-only, they never do."""
         return not mirror.is_mirror(self._tables)
 
     def is_held(self, inode: int) -> bool:
@@ -208,7 +208,7 @@ class Leases:
 
     @contextmanager
     def withholding(self) -> Iterator[None]:
-        """Have all inodes of the present be busy meanwhile."""
+        """Treat all inodes outside of snapshots as busy in this context."""
         self._withholds = True
         try:
             yield
@@ -260,8 +260,7 @@ class Leases:
         return len(self._busy)
 
     def occupy(self, inodes: Iterable[int]) -> None:
-        """Mark inodes as busy: changes of them are in flight, so there are no new leases on
-        them."""
+        """Mark inodes as busy: changes of them are in flight, so no new leases are granted."""
         for inode in inodes:
             self._busy[inode] = self._busy.get(inode, 0) + 1
 
@@ -331,7 +330,7 @@ class Leases:
         while session in self._noted_silent:
             note = self._noted_silent[session]
             await self.propose(NoteSilence(session, False))
-            # Otherwise it was noted again, and that has to be taken back, too.
+            # If it was marked as silent again meanwhile, the loop takes that back, too.
             if self._noted_silent.get(session, self) is note:
                 del self._noted_silent[session]
             # The session may have been dropped meanwhile.
@@ -371,8 +370,7 @@ class Leases:
             self.table.take_back(holder, (inode,))
 
     def owns(self, session: int, inode: int) -> bool:
-        """Whether the session owns the inode: only its client caches rows of it, and may change
-        them."""
+        """Whether the session owns the inode: only its client caches it, and may change it."""
         return self.table.owner(inode) == session
 
     def distrust(self, session: int, why: str) -> NoReturn:
@@ -433,7 +431,8 @@ class Leases:
     def end_session(self, session: int, *, is_silent: bool = False) -> bool:
         """Begin to end a session. Returns False if that has begun already.
 
-        A client that returns in the meantime is refused. Only silence leaves remains (J1).
+        A client that returns in the meantime is refused. Only for a silent session do the masters
+        keep the records from which its client can recover (J1 in `docs/internals/replay.md`).
         """
         self._sessions.drop(session, 0.0, is_silent=is_silent)
         self.holders.disregard(session)
@@ -508,8 +507,7 @@ class Leases:
             self.on_ended(session)
 
     def note_silent(self) -> None:
-        """Note silent sessions in the replicated state, so that the next leader does not wait for
-        them."""
+        """Mark silent sessions in the replicated state, so that no later leader waits for them."""
         self.queues.drop_abandoned(self._now())
         for session in self.holders.silent(self._now()):
             if self._has_reported_all(session):

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 from dataclasses import dataclass, field
 
-MOMENT_S = 0.1  # seconds that released inodes wait for the others that the request needs
+MOMENT_S = 0.1  # seconds that released inodes stay busy while the request waits for others
 # Seconds that inodes stay reserved; clients come again after a quarter of a second at most.
 PROMISE_S = 0.3
 

@@ -3,7 +3,7 @@
 Neighbours are the other names of a small directory, each with the row of its inode. A program that
 looks at one of them will mostly look at others next. They are sent only if the client knows no
 names of the directory yet, and nobody is changing it. A client can also ask for the names that
-follow one, and for those that were added since its last turn.
+follow one, and for those that were added since it last owned the directory.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class _ReplyBuilder:
         record = Inode.decode(inode, row)
         leased = self._add_rows(record, row, wanted.own, wanted)
         if not stat.S_ISDIR(record.mode) or record.flags & JUNCTION:
-            return  # no client may learn that a junction has no names (S5)
+            return  # a junction's names are in another shard, so it must not look empty
         if leased and wanted.since_cookie:
             self._add_new_names(record, wanted.since_cookie)
         lists_parent = wanted.listing and not wanted.by_name and wanted.after_cookie < FIRST_COOKIE
@@ -132,7 +132,7 @@ class _ReplyBuilder:
             self._add_names(record, leased, wanted)
 
     def _add_new_names(self, directory: Inode, since: int) -> None:
-        """Add the names from a cookie on to the directory's rows, which are the last ones."""
+        """Attach the names from cookie `since` on to the directory's rows, just added."""
         is_known = FIRST_COOKIE <= since <= directory.next_cookie
         if not is_known or directory.entries > KEPT_NAMES_MAX:
             return

@@ -5,9 +5,9 @@ open inodes are unknown. No orphan may be removed until each session has reporte
 (`RegisterOpens`), or has expired. Its first report does not count for that: it may have been sent
 long before this leader was elected, and delayed. A heartbeat after it follows this leader's answer.
 
-The notice of a close may be lost with its connection. So an inode that is missing from two reports
-in a row counts as closed. It may be missing from one report only because the answer to its open was
-in flight.
+The message about a close may be lost with its connection. So an inode that is missing from two
+reports in a row counts as closed. It may be missing from one report only because the answer to its
+open was in flight.
 
 The `reaper` ends expired sessions through a replicated command, which also closes their files. A
 session that an operator drops is refused from then on, and expires sooner.
@@ -32,7 +32,8 @@ class LiveSession:
     heard_at: float  # boottime
     ttl_s: float
     dropped: bool = False
-    is_expelled: bool = False  # it ends for another reason than silence, and leaves no remains
+    # It ends for another reason than silence, so its client cannot recover it.
+    is_expelled: bool = False
     registered: bool = False
     registrations: int = 0
     # inode -> number of the last report that had it

@@ -2,17 +2,18 @@
 
 A client may store a file's size in its last chunk instead of committing it
 (`master.state.deferred_sizes`). When such a client's session ends, its other inodes are free at
-once. These files get a placeholder as their owner, `RECOVERY_SESSION`. So everybody who wants one
-of them waits, as for any owner. Meanwhile the chunk is resynced under its next version. Then all
-replicas agree about the size, and the dead client can no longer change it. `CloseEnd` commits it.
+once. These files are *kept*: they get a placeholder as their owner, `RECOVERY_SESSION`. So
+everybody who wants one of them waits, as for any owner. Meanwhile the chunk is resynced under its
+next version. Then all replicas agree about the size, and the dead client can no longer change it.
+`CloseEnd` commits it.
 
 A new leader begins as the owner of all files with a deferred size. A session that reports a lease
 on one of them gets it back. The others are recovered once all sessions have reported.
 
 While the chunk cannot be resynced, the file is kept here, and requests for it are postponed. After
-a while its committed row is returned without a lease, so that directories can be listed. Nobody
-opens or changes the file before its size is known. Clients that have it open may cache its data
-meanwhile, so they get a recall before the size is committed.
+a while it counts as *stuck*, and its committed row is returned without a lease, so that directories
+can be listed. Nobody opens or changes the file before its size is known. Clients that have it open
+may cache its data meanwhile, so they get a recall before the size is committed.
 """
 
 from __future__ import annotations
@@ -203,7 +204,7 @@ class SizeRecovery:
         chunk = chunkmap.find_chunk(self._tables, handle)
         if chunk is None or chunk.fresh or chunk.packing is not None:
             return Settled(0, 0, 0)  # no size was ever stored in it
-        # It may have been asked for in vain: a recovery can adopt a newer version meanwhile.
+        # An earlier request may have had no effect, if a recovery has adopted a newer version.
         if may_ask and (kept.handle != handle or kept.answer is None):
             kept.handle, kept.after, kept.answer = handle, chunk.version, None
             resyncer.doubt(handle, chunk.version)
