@@ -9,7 +9,7 @@ from __future__ import annotations
 from dfs.client.rows.leases import Leases
 from dfs.runtime import Clock
 
-AGAIN_S = 0.1  # between looks while there is no session
+AGAIN_S = 0.1  # polling interval while there is no session
 LEAST_S = 0.001
 
 

@@ -23,7 +23,7 @@ class FileUser(Protocol):
     """The programs that use one open file, as their mount sees them."""
 
     def is_in_call(self) -> bool:
-        """Whether a call may have been passed on only in part. The client stays the owner."""
+        """Whether a system call may have been passed on only in part. That delays a release."""
 
     async def until_call_ends(self) -> None:
         """Return when `is_in_call` may have become false. Several tasks may wait at once."""
@@ -32,7 +32,7 @@ class FileUser(Protocol):
         """Whether programs are getting the file's data under the present lease."""
 
     async def until_read(self) -> None:
-        """Give these programs a short turn. A recall waits for it."""
+        """Wait briefly for these programs to get their data. A recall waits for this."""
 
 
 @dataclass(slots=True, eq=False)

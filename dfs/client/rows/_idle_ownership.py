@@ -8,7 +8,8 @@ that owns nothing only loses its leases. Invariants:
 - Until the leader has answered, a grant of that inode does not count: it may be an older one.
 - If the message is lost, the only cost is a needless recall.
 
-Closed files go back much earlier when another client works through them. It then needs no recalls.
+Closed files that are no longer changed (*finished*) go back much earlier when another client walks
+through them, which saves it one recall for each.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ from dfs.client.rows.inode_state import OWNED, InodeState, InodeStates
 from dfs.messages.rows import ReturnLeases
 from dfs.rpc import Connection
 
-IDLE_S = 5.0  # without a change
-LOOK_S = 1.5  # at least, between two searches for idle inodes
-FINISHED_S = 0.05  # in place of both, for closed inodes that another client works through
-WALK_S = 1.0  # the longest time between two of its recalls
+IDLE_S = 5.0  # an inode is idle after this long without a change
+LOOK_S = 1.5  # the shortest time between two searches for idle inodes
+FINISHED_S = 0.05  # replaces both times above while another client walks through the files
+WALK_S = 1.0  # two recalls within this time indicate such a walk
 DISOWNED_AT_ONCE = 50_000
 
 
@@ -102,7 +103,7 @@ class IdleOwnership:
         return self._unanswered
 
     def _take_unreported(self) -> tuple[int, ...]:
-        """Leave those whose release has not ended."""
+        """Take the inodes to report next, except those whose release has not ended."""
         states = self._states
         free = (i for i in self._unreported if i not in states or not states[i].is_ahead)
         taken = tuple(islice(free, DISOWNED_AT_ONCE))
@@ -116,7 +117,7 @@ class IdleOwnership:
             self._unanswered, self._disowned = None, ()
 
     def accepts_grant(self, inode: int) -> bool:
-        """Whether ownership counts that the leader has granted."""
+        """Whether a grant of ownership is valid: not if an unanswered message gives it back."""
         self.may_own = True
         if self._unanswered and (self._unanswered.owns_nothing or inode in self._disowned):
             return False

@@ -1,8 +1,9 @@
-"""Remembers which names a contended directory may have, while other clients take their turns.
+"""Remembers which names a contended directory may have, while other clients own it.
 
 A program that creates a file first asks whether the name exists. Only a client that knows all names
-of the directory can answer that by itself. So it keeps their spelling when it loses the directory,
-and the next grant brings the names that were added since. Kept names prove only absence.
+of the directory can answer that by itself. So it keeps the names, without their inodes, when it
+loses the directory, and the next grant brings the names that were added since. Kept names prove
+only absence.
 
 Invariant: a directory has no name with a cookie below `_Kept.cookie` that is not in `_Kept.names`.
 That stays true without a lease, because every name that is added gets a new cookie. The exception
@@ -36,7 +37,7 @@ class KeptNames:
         self._repairs = 0
 
     def keep(self, directory: int) -> None:
-        """The directory is about to be dropped. All changes that were made here are committed."""
+        """Keep the names of a directory that is about to be dropped. It must be fully committed."""
         row, names = self._held.inode(directory), self._held.names_in(directory)
         if row is not None and names is not None and names.whole:
             names.unsure.update(names.entries)

@@ -28,7 +28,7 @@ class Series:
     def note(
         self, inode: int, now: float, *, has_previous: bool, in_any_order: bool = False
     ) -> int:
-        """The leader is asked for this inode. Returns the new window.
+        """Record a request for this inode. Returns the new window.
 
         `has_previous`: the client has the inode before it, as after an earlier window.
         """

@@ -1,20 +1,23 @@
-"""Decides when this client's turn at a file or directory ends, if others change it, too.
+"""Decides how long this client keeps owning a file or directory that others change, too.
 
-An owner may keep a wanted inode for `limits.turn_s`, unless it pauses for `limits.pause_s`. The
-leader calls an inode *contended* if it keeps changing hands. For such an inode:
+A *turn* is one period of ownership. An owner may keep a recalled inode for `limits.turn_s`, unless
+it leaves it unused for `limits.pause_s` (a *pause*). The leader calls an inode *contended* if its
+owner keeps changing. For such an inode:
 
-- A turn ends after a much shorter pause, unless a program here has come back at once after the
-  last one. So a burst gets a whole turn, and a single change does not keep the next client waiting.
+- A turn ends after a much shorter pause, unless a program here needed the inode again right after
+  the last turn (a *burst*). So a single change does not keep the next client waiting.
 - The client gives the inode back at the pause, without waiting for a recall.
-- A single write goes out while its new size is announced, since the next owner waits for both.
-- The kernel asks for attributes before nearly every change. The client asks for ownership then, and
-  so saves a request and a recall. One turn without a change ends that. The kernel may hold a lock
-  during its question. So such a guess ends as soon as the kernel has to invalidate the inode.
+- A single write is sent while its new size is announced, since the next owner waits for both.
+- The kernel asks for attributes before nearly every change. The client then asks for ownership
+  speculatively (a *guess*), which saves a request and a recall. One turn without a change stops the
+  guessing. The kernel may hold a lock while it waits for the attributes, so a guess is cancelled as
+  soon as the kernel has to invalidate the inode.
 
-That only steers: no guarantee depends on it. Times are boottime.
+These are heuristics: no guarantee depends on them. Times are boottime.
 
-A turn may leave a clean tail for the next owner (`master.leases._hand_overs`). Invariant: it is
-reported at most once, and never after another turn has begun, here or elsewhere.
+A turn may leave a *clean tail*: no chunk has bytes past the file's end
+(`master.leases._hand_overs`). Invariant: that is reported at most once, and never after another
+turn has begun, here or elsewhere.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ from dfs.config import ClientLimits
 from dfs.lru import LruCache
 from dfs.runtime import Clock
 
-CONTENDED_S = 1.0  # for which an inode counts as contended, after the last sign of that
+CONTENDED_S = 1.0  # an inode counts as contended for this long after the last sign of contention
 REMEMBERED = 1024  # contended inodes
 BRIEF_S = 0.001  # the pause that ends a turn with a single change
 GUESS_S = 3.0  # the longest wait for ownership in place of attributes
@@ -52,7 +55,7 @@ class _Contended:
 
 
 class Turns:
-    """The turns of one client. `send` has the changes of inodes go out, and does not wait."""
+    """The turns of one client. `send` starts to commit inodes' changes, and does not wait."""
 
     def __init__(
         self,
@@ -65,7 +68,7 @@ class Turns:
         self._clock, self._limits, self._states, self._held = clock, limits, states, held
         self._send = send
         self._contended = LruCache[int, _Contended](most_entries=REMEMBERED)
-        self._waits: dict[int, int] = {}  # inode -> calls that wait amid their use of it
+        self._waits: dict[int, int] = {}  # inode -> active `waiting` contexts
         self._guesses: dict[trio.CancelScope, int] = {}  # with their inodes
         self.is_locked: Callable[[int], bool] = lambda _: False  # by a program here
         # The `data_version` of an open file, if it is known to have no bytes beyond its end.
@@ -84,7 +87,7 @@ class Turns:
         self._renew(inode).was_locked = self.is_locked(inode)
 
     def note_denied(self, directory: int) -> None:
-        """Others change the directory all the time, so a change here has to pass the gate."""
+        """Mark the directory as contended: ownership was denied, so the leader makes the change."""
         self._renew(directory).was_used = True
 
     def _renew(self, inode: int) -> _Contended:
@@ -94,7 +97,7 @@ class Turns:
         return found
 
     def note_move(self, directories: Iterable[int]) -> None:
-        """A name moves between directories. That needs both at once, which no queue can give."""
+        """Stop queueing for these directories for a while: a rename needs both at once."""
         for directory in directories:
             if found := self._contended.get(directory):
                 found.moves_until = self._clock.boottime() + CONTENDED_S
@@ -108,21 +111,21 @@ class Turns:
                 state.grant.is_recalled = True
 
     def note_end(self, inode: int) -> None:
-        """The inode is about to be released."""
+        """Record how the turn was used, just before the inode is released."""
         state = self._states.get(inode, NO_STATE)
         if state.ownership is OWNED and (found := self._contended.get(inode)):
             found.was_used = state.is_used
             found.used_at = state.last_used if state.is_used else None
 
     def note_wanted(self, inode: int) -> None:
-        """A program needs the inode, and has to wait. One that takes a lock makes no bursts."""
+        """Record that a program waits for the inode. A quick return without a lock is a burst."""
         found = self._contended.get(inode)
         if found is not None and found.used_at is not None:
             is_soon = self._clock.boottime() - found.used_at < self._limits.pause_s
             found.is_burst, found.used_at = is_soon and not found.was_locked, None
 
     def note_released(self, inode: int) -> None:
-        """All that was written in the turn is committed."""
+        """Record a clean tail, if there is one, once all writes of the turn are committed."""
         version = self.clean_version(inode)
         if version is not None:
             self.clean_tails[inode] = version
@@ -136,7 +139,7 @@ class Turns:
         return found is not None and found.moves_until < self._clock.boottime()
 
     def expects_change(self, inode: int) -> bool:
-        """Whether a look at the inode is probably followed by a change."""
+        """Whether a request for the inode's attributes is probably followed by a change."""
         found = self._find(inode)
         if found is None or not found.was_used or found.was_locked != self.is_locked(inode):
             return False
@@ -145,7 +148,7 @@ class Turns:
 
     @contextmanager
     def guessing(self, inode: int) -> Iterator[None]:
-        """A block that waits for ownership. It may be cancelled, since nobody needs that yet."""
+        """A context for a speculative wait for ownership. `end_guesses` or a timeout cancels it."""
         with self._clock.move_on_after(GUESS_S) as scope:
             self._guesses[scope] = inode
             try:
@@ -160,7 +163,7 @@ class Turns:
 
     @contextmanager
     def waiting(self, inode: int) -> Iterator[None]:
-        """A call waits for the leader amid its use of the inode. That is no pause."""
+        """Count the inode as in use while a call waits for the leader, so that this is no pause."""
         self._waits[inode] = self._waits.get(inode, 0) + 1
         try:
             yield
@@ -172,14 +175,14 @@ class Turns:
                 state.last_used = self._clock.boottime()
 
     def send_if_single(self, inode: int) -> None:
-        """A change is made, and its call has to wait. Send it if it may be the turn's only one."""
+        """Start to commit a change whose call waits anyway, if it may be the turn's only one."""
         found, grant = self._find(inode), self._states.get(inode, NO_STATE).grant
         if found is not None and grant is not None and not (found.is_burst or grant.has_sent):
             grant.has_sent = True
             self._send((inode,))
 
     async def until_over(self, inodes: Collection[int], opens: Opens, *, only_reads: bool) -> None:
-        """Let a recall wait for these turns. Meanwhile their changes go out.
+        """Wait, for a recall, until these turns are over. Meanwhile their changes are sent.
 
         A file that was closed here, and that another client wants to read, is probably finished.
         """

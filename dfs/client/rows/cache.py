@@ -78,12 +78,12 @@ class Names:
     """
 
     entries: dict[bytes, bytes] = field(default_factory=dict)  # name -> dentry, or NO_NAME
-    # All names with cookies behind `listed_from`, up to `listed_to`, are in `entries`.
+    # All names with cookies after `listed_from`, up to `listed_to`, are in `entries`.
     listed_from: int = 0
     listed_to: int = 0
-    ends: bool = False  # so are all names with cookies behind `listed_to`
+    ends: bool = False  # so are all names with cookies after `listed_to`
     unsure: set[bytes] = field(default_factory=set)  # except for these names
-    # All names that sort behind the first one are in `entries`, up to the second; None: to the end.
+    # All names that sort after the first one are in `entries`, up to the second; None: to the end.
     spelled: tuple[bytes, bytes | None] | None = None
     # Cookies and names in order, and some that are gone; None: to be made from `entries`.
     _order: list[tuple[int, bytes]] | None = None
@@ -101,7 +101,7 @@ class Names:
         return entry
 
     def put(self, name: bytes, entry: bytes) -> None:
-        """The name leads there, or nowhere."""
+        """Record the name's dentry, or its absence."""
         self.unsure.discard(name)
         if not entry and self.whole:
             self.entries.pop(name, None)  # as all names that are not here
@@ -140,7 +140,7 @@ class Names:
         self.ends = self.ends or rows.ends
 
     def spell(self, rows: InodeRows) -> None:
-        """These names, which are here, follow each other in the order of their bytes."""
+        """Record that these cached names are consecutive in the order of their bytes."""
         first, last = self.spelled or (rows.after_name, b"")
         if last is None or not first <= rows.after_name <= last:
             first = rows.after_name
@@ -148,7 +148,7 @@ class Names:
         self.spelled = first, None if rows.ends else last_sent
 
     def in_order_after(self, name: bytes) -> tuple[list[tuple[bytes, bytes]], bool] | None:
-        """The known names that sort behind that one, with their entries, and whether more follow.
+        """The known names that sort after that one, with their entries, and whether more follow.
 
         None if no name is known to be the next one.
         """
@@ -161,7 +161,7 @@ class Names:
         return [(n, self.entries[n]) for n in known if self.entries[n]], last is not None
 
     def after(self, cookie: int) -> Iterator[tuple[int, bytes, int]] | None:
-        """Cookies, names and inodes behind that cookie; None if the next one is not known."""
+        """Cookies, names and inodes after that cookie; None if the next one is not known."""
         if self.unsure or cookie < self.listed_from:
             return None
         if not self.ends and cookie >= self.listed_to:
@@ -169,7 +169,7 @@ class Names:
         return self._behind(cookie)
 
     def around(self, name: bytes) -> tuple[list[int], list[int]] | None:
-        """Inodes of some names before that one, nearest first, and of some behind it.
+        """Inodes of some names before that one, nearest first, and of some after it.
 
         None if the name is not known, or too many names would have to be put in order.
         """
@@ -186,7 +186,7 @@ class Names:
         return [decode_entry(entry)[0] for entry in entries if entry]
 
     def count_behind(self, cookie: int) -> int:
-        """How many names are known behind that cookie, or were."""
+        """How many names are known after that cookie, or were."""
         return len(self._in_order()) - bisect_left(self._in_order(), (cookie + 1,))
 
     def _in_order(self) -> list[tuple[int, bytes]]:
@@ -303,7 +303,7 @@ class HeldRows:
                     child.directory, child.name = rows.inode, name
 
     def note_lease(self, inode: int) -> None:
-        """A lease has come, with rows that cannot be used."""
+        """Record a lease that has come with rows that cannot be used."""
         self._inodes.setdefault(inode, Known()).is_recalled = False
 
     def note_recall(self, inode: int) -> None:
@@ -371,7 +371,7 @@ class HeldRows:
         return self._inodes.get(inode, UNKNOWN).row is not None
 
     def listing_goes_on(self, directory: int, cookie: int, count: int) -> int | None:
-        """Behind which cookie to ask for more, so that `count` names behind `cookie` are known.
+        """After which cookie to ask for more, so that `count` names after `cookie` are known.
 
         None if they are known, or there are no more.
         """
@@ -422,7 +422,7 @@ class HeldRows:
         return None if found is None else replace(found)
 
     def next_directory(self, parent: int, name: bytes) -> int:
-        """The directory behind that one if it is likely to be read next, and not known yet; else 0.
+        """The directory after that one if it is likely to be read next, and not known yet; else 0.
 
         Most programs read a tree in the order of its listings. Such a program has read the
         directory before this one.
@@ -461,7 +461,7 @@ class HeldRows:
         return self._inodes.get(inode, UNKNOWN).directory
 
     def place_of(self, inode: int) -> tuple[int, bytes]:
-        """The same, with that name."""
+        """Like `directory_of`, with the name in that directory."""
         known = self._inodes.get(inode, UNKNOWN)
         return known.directory, known.name
 
@@ -493,8 +493,10 @@ class HeldRows:
         return decode_entry(entry)[0] if entry else 0
 
     def is_plain(self, directory: int, name: bytes) -> bool:
-        """Whether the name is known to be free, or to be the only name of an inode that has no
-        storage class, flags or extended attributes."""
+        """Whether the name is known to be free, or the only name of a plain inode.
+
+        A plain inode has no storage class, flags or extended attributes.
+        """
         if not (number := self.lead(directory, name)):
             return number == 0
         row = self._inodes.get(number, UNKNOWN).decoded(number)
@@ -673,7 +675,7 @@ class HeldRows:
 
 
 def _in_order(inode: int, names: Names, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Names from behind `start`, which ends with a NUL, or all."""
+    """Names from after `start`, which ends with a NUL, or all."""
     after = start[:-1]
     found, more = names.in_order_after(after) or ([], True)
     for name, entry in found:
@@ -684,7 +686,7 @@ def _in_order(inode: int, names: Names, start: bytes) -> Iterator[tuple[bytes, b
 
 
 def _listed(inode: int, names: Names, after: int) -> Iterator[tuple[bytes, bytes]]:
-    """Names from behind the cookie `after`."""
+    """Names from after the cookie `after`."""
     after = 0 if after < FIRST_COOKIE else after
     found = names.after(after)
     for cookie, name, number in found or ():

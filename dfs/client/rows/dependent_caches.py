@@ -59,10 +59,10 @@ class Caches(Protocol):
         """Have the caches drop everything. Does not wait: what they hold has expired."""
 
     async def take_size(self, size: NewSize) -> bool:
-        """Return once the caches know a file's new size: whether they need the next one, too."""
+        """Give the caches a file's new size. Returns whether they need the next one, too."""
 
     def doubt_sizes(self, chosen: Chosen = every) -> None:
-        """The leader may have left this client out when it passed new sizes on."""
+        """Fetch the sizes of open files again: this client may have missed announcements."""
 
 
 class NoCaches:

@@ -1,8 +1,8 @@
 """Per-inode state: whether this client owns the inode, and what is in progress on it.
 
-`Leases` decides and waits; the records here only keep count. They know no clock and no network.
-An inode has a record only while there is something to say of it. One that this client merely shares
-with others, or does not know, has none. So a task that has waited looks the record up again.
+`Leases` decides and waits; the records here only keep count. They know no clock and no network. An
+inode has a record only while it is owned or something is in progress. One that this client merely
+shares with others, or does not know, has none. So a task that has waited looks the record up again.
 
     NONE ──own──▶ OWNED ──release──▶ RELEASING ──end_release──▶ NONE
                     └──drop──▶ NONE
@@ -77,7 +77,7 @@ class InodeState:
 
     @property
     def is_over(self) -> bool:
-        """Whether there is nothing left to say of the inode."""
+        """Whether the record can be removed: the inode is not owned, and nothing is in progress."""
         return self.ownership is NONE and not (
             self.uncommitted or self.requests or self.writes or self.invalidating
         )
@@ -89,7 +89,7 @@ class InodeState:
 
     @property
     def is_ahead(self) -> bool:
-        """Whether the masters may not know the inode, or its data, as it is."""
+        """Whether this client may have a newer state of the inode or its data than the masters."""
         return self.uncommitted > 0 or self.ownership is not NONE
 
     def turn_left_s(self, now: float, pause_s: float) -> float:
@@ -109,11 +109,11 @@ class InodeStates(dict[int, InodeState]):
     """The records by inode. No record stays that `is_over`."""
 
     def add(self, inode: int) -> InodeState:
-        """The inode's record, a new one if it has none. Something is to be noted there."""
+        """The inode's record, which is created if necessary."""
         return self.get(inode) or self.setdefault(inode, InodeState())
 
     def tidy(self, inode: int) -> None:
-        """Something of the inode has ended: remove its record if that was the last thing."""
+        """Remove the inode's record if it `is_over`."""
         if inode in self and self[inode].is_over:
             del self[inode]
 
@@ -121,7 +121,7 @@ class InodeStates(dict[int, InodeState]):
         return self.get(inode, NO_STATE).ownership
 
     def ahead(self) -> Iterator[int]:
-        """The inodes that the masters may not know as they are."""
+        """The inodes of which this client may have a newer state than the masters."""
         return (inode for inode, state in self.items() if state.is_ahead)
 
     # -- transitions

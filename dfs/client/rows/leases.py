@@ -10,7 +10,7 @@ each inode lies in `inode_state`. Invariants:
 - Rows from the leader never replace changes that are made here and not committed.
 - The client answers a recall once neither its rows nor the kernel's caches hold what the recall
   names, and all changes of it that were made here are committed.
-- While its session lasts, the client gives up no file that a program is in the middle of a call to.
+- While its session lasts, the client releases no file in the middle of a program's system call.
 """
 
 from __future__ import annotations
@@ -86,9 +86,9 @@ class Leases:
         self.turns = Turns(env.clock, limits, self._states, self.held, send)
         self.kept_names = KeptNames(self.held)
         self._users: dict[int, FileUser] = {}  # of open files
-        # Open files that were read without a lease -> whether that is allowed at present.
+        # Open files that were cached without a lease (see `waive`) -> whether that still holds.
         self._waivers: dict[int, bool] = {}
-        # Files that are wanted elsewhere, and wait for a call -> set when their release begins.
+        # Files whose release waits for a system call to end -> set when the release begins.
         self._yielding: dict[int, trio.Event] = {}
         # Open files whose recall was withdrawn before caches had dropped them: still leased.
         self._undropped: dict[int, None] = {}
@@ -98,7 +98,7 @@ class Leases:
         self.writes_are_held = False  # for a snapshot: `dfs.client.snapshot_pause`
         # A request has ended that may have taken chunks from a file.
         self._truncation_ended = Broadcast()
-        self._pauses = 0  # tasks that need that nothing is changed here
+        self._pauses = 0  # active `changes_paused` contexts
         self._resumed = Broadcast()  # the last pause has ended, or another client wants an inode
         self._valid_until = 0.0  # boottime
         self._confirmed = Broadcast()  # a heartbeat was answered, or the session is lost
@@ -108,7 +108,7 @@ class Leases:
         self.small_files = False  # whether the masters store the bytes of small files
         self.full = False  # whether the masters have no space for more names
         self._time = ClusterTime(env.clock)
-        # On which this client has reported its leases.
+        # The connection on which this client has reported its leases.
         self._connection: Connection | None = None
 
     # -- answering
@@ -132,7 +132,7 @@ class Leases:
         return (is_leased or self._waivers.get(inode, False)) and self.valid()
 
     def waive(self, inode: int) -> None:
-        """The leader has no lease for this open file. Cover it until a recall or a heartbeat."""
+        """Allow caching of an open file that can get no lease, until a recall or a heartbeat."""
         self._waivers[inode] = True
 
     def _end_waivers(self) -> None:
@@ -148,7 +148,7 @@ class Leases:
             self._users[inode] = user
 
     def note_closed(self, inode: int) -> FileUser | None:
-        """The file's last handle is closed, or lost. Returns its user."""
+        """Forget a file whose last handle is closed or lost. Returns its `FileUser`."""
         self._waivers.pop(inode, None)
         self._undropped.pop(inode, None)
         self.turns.clean_tails.pop(inode, None)
@@ -206,7 +206,7 @@ class Leases:
             self._nursery.start_soon(self._give_back_at_pause, connection, inode)
 
     async def _give_back_at_pause(self, connection: Connection, inode: int) -> None:
-        """Do what a recall would, before it comes. The next client then finds the inode free."""
+        """Return a contended inode once it is unused, so that the next client needs no recall."""
         grant = self._states[inode].grant if self.is_owner(inode) else None
         if grant is None or not await self.turns.until_paused(inode, grant):
             return
@@ -255,7 +255,7 @@ class Leases:
             await self.return_idle(connection)
 
     async def return_all(self, connection: Connection) -> None:
-        """For a client that leaves its session to a successor, and uses no cache any more."""
+        """Return all leases before a successor takes the session. No cache may be in use."""
         held = self.held.oldest(len(self.held))
         for at in range(0, len(held), RETURNED_AT_ONCE):
             some = held[at : at + RETURNED_AT_ONCE]
@@ -358,7 +358,7 @@ class Leases:
         return self._states.get(inode, NO_STATE).writes > 0
 
     def end_write(self, inode: int) -> None:
-        """The client has the data."""
+        """End a write that `begin_write` has allowed. The client has the data now."""
         state = self._states[inode]
         state.writes -= 1
         self._writes -= 1
@@ -367,7 +367,7 @@ class Leases:
             self._written.notify_all()
 
     def hold_writes(self, holds: bool) -> None:
-        """Let no write begin, or let them begin again. Calls that have begun are finished."""
+        """Block or unblock new writes. System calls that have begun may finish."""
         if holds and not self.writes_are_held:
             for inode in self._users:
                 if self._is_in_call(inode) and inode not in self._finishing:
@@ -406,7 +406,7 @@ class Leases:
             state.last_used = now
 
     def committed(self, inodes: Iterable[int]) -> None:
-        """Such a change is committed, or lost."""
+        """Record that a change counted by `changed` is committed, or lost."""
         for inode in inodes:
             state = self._states[inode]
             state.uncommitted -= 1
@@ -427,7 +427,7 @@ class Leases:
         return self._states.get(inode, NO_STATE).uncommitted > 0
 
     def is_dirty_without_name(self, inode: int) -> bool:
-        """The same, and the inode may have no name.
+        """Whether the inode has uncommitted changes and may have no name.
 
         The masters remove such an inode once it is not open anywhere.
         """
@@ -455,7 +455,7 @@ class Leases:
 
     @contextmanager
     def changes_paused(self) -> Iterator[None]:
-        """No operation changes rows here meanwhile."""
+        """Hold back all local changes of rows in this context."""
         self._pauses += 1
         try:
             yield
@@ -507,7 +507,7 @@ class Leases:
         return beside
 
     def end_request(self, operation: Operation, beside: Iterable[int]) -> None:
-        """The operation is answered, or was never sent."""
+        """Undo `begin_request`: the operation is answered, or was never sent."""
         for inode in _truncated_by(operation):
             self._states[inode].truncations -= 1
         self._end_requests((*named(operation), *beside))
@@ -549,7 +549,7 @@ class Leases:
         return any(self.waits.is_granted(inode, own=False) for inode in inodes)
 
     def _readers(self, message: Recall) -> list[FileUser]:
-        """Those who are reading a file that the recall will invalidate. They get a turn first."""
+        """The users that are reading a file that the recall invalidates. They may finish first."""
         inodes = (rows.inode for rows in message.changing if not rows.read)
         users = (self._users[i] for i in inodes if i in self._users and self.held.has_lease(i))
         return [user for user in users if user.is_reading()]
@@ -570,7 +570,7 @@ class Leases:
         return any(self._states.get(inode, NO_STATE).truncations for inode in wholly)
 
     def _ahead(self, inodes: Iterable[int]) -> list[int]:
-        """Those of the inodes that the masters may not know as they are."""
+        """Those of the inodes that are owned here, or have uncommitted changes."""
         return [inode for inode in inodes if self._states.get(inode, NO_STATE).is_ahead]
 
     async def _committed(self, message: Recall, ahead: list[int]) -> Recalled:
@@ -704,7 +704,7 @@ class Leases:
         return self._recalled(changing)
 
     def _recalled(self, changing: list[Changing]) -> Recalled:
-        """The answer. It returns the leases on inodes of which nothing is known here any more."""
+        """Build the reply to a recall. It returns the leases of inodes no longer cached."""
         inodes = [rows.inode for rows in changing]
         opens = tuple(inode for inode in inodes if self.session.opens.report(inode))
         returned = tuple(

@@ -62,15 +62,15 @@ class Listings:
         self._shown[inode % SLOTS] = max(self._shown[inode % SLOTS], cookie)
 
     def shown(self, inode: int) -> int:
-        """Return a cookie behind which no name of the directory has been shown."""
+        """Return a cookie after which no name of the directory has been shown."""
         return self._shown[inode % SLOTS]
 
     def entered(self, parent: int, name: bytes) -> None:
-        """A program is about to ask for what is in that directory."""
+        """Prefetch the next directory of a tree walk, since a program has entered this one."""
         following = self._leases.held.next_directory(parent, name)
         if following and following not in self._ahead:
             self._ahead[following] = trio.Event()
-            first = Wanted(following, listing=FIRST_ENTRIES, along=True)  # `along`: others stay
+            first = Wanted(following, listing=FIRST_ENTRIES, along=True)  # `along`: no recalls
             self._nursery.start_soon(self._fetch, first)
 
     async def fetch_beginning(self, inode: int) -> None:
@@ -90,7 +90,7 @@ class Listings:
         return await self._rows.ask(question, _listing(inode, max(after_cookie, begun), limit))
 
     async def _ask_ahead(self, inode: int, after_cookie: int, limit: int) -> None:
-        """Fetch the page that follows the one behind that cookie, unless it is known or in flight.
+        """Fetch the page that follows the one after that cookie, unless it is known or in flight.
 
         The request goes out before the program gets the next page: the leader needs about as long
         for a page as the program does.

@@ -73,7 +73,7 @@ _FOR_THE_LEADER = (
     MakeJunction,
     RemoveJunction,
 )
-ROUNDS = 4  # of asking for rows, before the leader carries out the operation
+ROUNDS = 4  # rounds of asking for rows, before the leader carries out the operation
 SERIES_NS = 10**9  # after an rmdir, removals count as that of a tree for so long
 
 

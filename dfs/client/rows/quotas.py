@@ -69,7 +69,7 @@ class QuotaReservations:
         return found
 
     def lacking(self, needed: Iterable[Use]) -> Use | None:
-        """One of these for which this client has not reserved enough."""
+        """A use for which this client has not reserved enough; None if there is none."""
         for use in needed:
             reservation = self._sessions.current.reservations[use.quota]
             if reservation.files < use.files or reservation.bytes < use.bytes:

@@ -37,8 +37,8 @@ from dfs.runtime import Env
 
 A = TypeVar("A")
 
-ROUNDS = 16  # of asking for rows that a question turns out to need, until it fails
-REST_S = 0.1  # the first pause of changes, while the leader answers
+ROUNDS = 16  # rounds of fetching rows that a question turns out to need, before it fails
+REST_S = 0.1  # local changes pause this long for the leader's answer; doubles with each retry
 _LEASE_TRIES = 3  # an answer may come without a lease
 _SIBLINGS_MAX = 256  # that follow a look-up
 _OWNED_AHEAD_MAX = 128  # files; with their contents they have to fit into one answer
@@ -185,13 +185,13 @@ class RowReader:
         ]
 
     async def own_if_expected(self, inode: int) -> None:
-        """Get a contended inode in place of a mere lease, if a change will probably follow."""
+        """Ask for ownership of a contended inode, not just a lease, if a change is likely next."""
         if self._leases.turns.expects_change(inode):
             with self._leases.turns.guessing(inode):
                 await self.take_turn(inode)
 
     async def take_turn(self, inode: int) -> None:
-        """Wait in the queue of a contended inode. The caller has to look whether it owns it then.
+        """Wait in the queue of a contended inode. The caller must then check that it owns it.
 
         The caller may keep the directory locked in the caches. So it does not wait if a recall
         could need that lock.
@@ -244,7 +244,7 @@ class RowReader:
                 self._check_write(inode, await self._ask_in_queue(inode, wait, own=True))
 
     def _with_contents(self, wanted: Wanted) -> Wanted:
-        """A write to a small file needs its bytes. A credential may lack the right to read them."""
+        """Also ask for a small file's bytes, which a write needs, unless a credential is in use."""
         leases = self._leases
         if leases.rights is not None or leases.held.has_contents(wanted.inode):
             return wanted
@@ -258,7 +258,7 @@ class RowReader:
     async def ask_for_lease(self, inode: int) -> bool:
         """Wait in the queue of an open file. Returns whether to pause before the next attempt.
 
-        The caller has to look whether the file is covered now. Raises ENOENT.
+        The caller must then check `Leases.covers`. Raises ENOENT.
         """
         leases = self._leases
         with leases.waits.waiting(inode, own=False, now=self._env.clock.monotonic()) as wait:
@@ -280,7 +280,7 @@ class RowReader:
         return False
 
     async def _ask_in_queue(self, inode: int, wait: LeaseWait, *, own: bool) -> Rows:
-        """Ask once no other task does. Raises the Failure of that task's request, too."""
+        """Ask for a lease once no other task does. If that task's request fails, so does this."""
         while wait.is_asking:
             await wait.asked.wait()
             if wait.failure is not None:
