@@ -43,39 +43,19 @@ nav:
       - use/migrating.md
   - Operate:
       - operate/install.md
-      - operate/kubernetes.md
-      - operate/sizing.md
-      - operate/growth.md
-      - operate/large-machines.md
-      - operate/durability.md
-      - operate/configuration.md
-      - operate/web.md
-      - operate/edge.md
-      - operate/accounts.md
-      - operate/open-id.md
-      - operate/admin.md
-      - operate/audit.md
-      - operate/erasure.md
-      - operate/security.md
-      - operate/access.md
-      - operate/key-management.md
-      - operate/tenants.md
-      - operate/volumes.md
-      - operate/usage.md
-      - operate/shards.md
-      - operate/moving-volumes.md
-      - operate/encrypted-disks.md
-      - operate/storage-classes.md
+      - operate/hardware.md
       - operate/monitoring.md
       - operate/operations.md
-      - operate/hardware.md
-      - operate/integrity.md
-      - operate/metadata.md
-      - operate/mirror.md
-      - operate/clients.md
+      - operate/space.md
+      - operate/backup.md
+      - operate/security.md
+      - operate/audit.md
+      - operate/gateways.md
+      - operate/tenants.md
+      - operate/shards.md
+      - operate/storage-classes.md
+      - operate/kubernetes.md
       - operate/upgrading.md
-      - operate/upgrading-f1cdf44.md
-      - operate/troubleshooting.md
   - Reference:
       - reference/configuration.md
       - reference/commands.md

@@ -12,13 +12,13 @@ from dfs.gateway.s3.store import _upkeep
 from tests.house import ROOT
 
 DOC = (ROOT / "docs/operate/operations.md").read_text()
-LEASES = (ROOT / "docs/operate/clients.md").read_text()
+MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
 HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/admin").glob("*health.py"))
 
 
 @pytest.mark.parametrize(
     ("group", "page"),
-    [("node", DOC), ("disk", DOC), ("session", LEASES), ("lease", LEASES)],
+    [("node", DOC), ("disk", DOC), ("session", MONITORING), ("lease", MONITORING)],
     ids=["node", "disk", "session", "lease"],
 )
 def test_the_commands_and_options_it_names_exist(group: str, page: str) -> None:
@@ -34,6 +34,6 @@ def test_the_commands_and_options_it_names_exist(group: str, page: str) -> None:
 
 def test_it_explains_every_finding_and_no_other() -> None:
     made = set(re.findall(r'"([A-Z]{2,}(?:_[A-Z]+)*)"', HEALTH)) | set(_upkeep.NOTES)
-    rows = [line.split("|") for line in DOC.splitlines() if line.startswith("| `")]
+    rows = [line.split("|") for line in MONITORING.splitlines() if line.startswith("| `")]
     explained = {code for row in rows for code in re.findall(r"`([A-Z_]+)`", row[1])}
     assert explained == made

@@ -56,7 +56,7 @@ def of_each(answers: Sequence[Answer], view: ClusterStatus | None) -> Iterator[F
             yield _silent(answer, view)
         elif _is_of_another_cluster(answer, status, view):
             text = f"{_name(answer, status)} has another file system than master {view.master}, and"
-            text += " clients may get either: stop one, see docs/operate/metadata.md"
+            text += " clients may get either: stop one, see docs/operate/backup.md"
             yield Finding(State.DEGRADED, "OTHER_CLUSTER", text, answer.address)
         elif not is_member(status, view):
             text = f"{_name(answer, status)} runs but is no member: "

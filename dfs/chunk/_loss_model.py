@@ -1,4 +1,4 @@
-"""The chance that failures of disks lose data (`docs/operate/durability.md`). Pure.
+"""The chance that failures of disks lose data (`docs/operate/hardware.md`). Pure.
 
 Disks fail independently, at a constant rate. A *fatal set* is a smallest set of disks whose loss
 loses something. It is lost if one disk fails, and all others before that one is repaired. Rates are

@@ -63,7 +63,7 @@ def path_in(config: Chunkserver | Client) -> str:
 
 def read_settings(env: Env, path: str) -> KmsSettings:
     """Blocks. Raises Failure(CONFIG)."""
-    remedy = "it names the key management service (docs/operate/key-management.md)"
+    remedy = "it names the key management service (docs/operate/security.md)"
     return parse_settings(_read(env, path, remedy), path)
 
 

@@ -628,7 +628,7 @@ class CodeDurability(Message, tag=1661):
 
 
 class Durability(Message, tag=1660):
-    """A leader's estimate (`docs/operate/durability.md`). Each loss is a yearly chance."""
+    """A leader's estimate (`docs/operate/hardware.md`). Each loss is a yearly chance."""
 
     disk_repair_s: float  # for the disk that takes longest, while clients are busy
     needs_replacement: bool  # its data has nowhere else to go, so that time includes a day

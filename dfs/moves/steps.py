@@ -348,7 +348,7 @@ class Mover:
         record = self.record
         if await leftovers.has_been_in_use(self._router, record):
             text = "shard 0 is older than this move, whose copy has been in use"
-            raise refusal(f"{text}: see docs/operate/moving-volumes.md")
+            raise refusal(f"{text}: see docs/operate/shards.md")
         if not await self._buckets.has_copies(record):
             await moves.confirm(self._router, record)
             await self._target.mark(record.target, INCOMPLETE)

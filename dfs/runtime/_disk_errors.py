@@ -9,7 +9,7 @@ Invariants:
 - The errno of a failed sync does not matter: the data may be lost (`failed_sync`).
 - Nor does that of a failed close: unsynced changes may be lost (`failed_close`), and nothing else.
 
-What follows from a cause is up to the caller. `docs/operate/hardware.md` has the table.
+What follows from a cause is up to the caller.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ def is_old(env: Env, path: str) -> bool:
 def refusal(path: str) -> Failure:
     """The error of a program that meets old data in a data directory, or in a local cluster."""
     text = f"{path} was written by another version of dfs, the release before 0.1 (November 2026)"
-    remedy = f"Stop all servers, then run `dfs upgrade {path}` (docs/operate/upgrading-f1cdf44.md)"
+    remedy = f"Stop all servers, then run `dfs upgrade {path}` (docs/operate/upgrading.md)"
     return Failure(Code.CONFIG, f"{text}. Nothing was changed. {remedy}")
 
 

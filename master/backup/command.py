@@ -2,7 +2,7 @@
 
 `dump`, `dumps` and `recovered` talk to running masters. `load`, `check` and `dump --offline`
 work on files of this machine and need no running master. `dfs master recover` recovers the cluster
-from one surviving master. docs/operate/metadata.md says when to use which.
+from one surviving master. docs/operate/backup.md says when to use which.
 """
 
 from __future__ import annotations

@@ -129,7 +129,7 @@ def remedy(config: Master) -> str:
     return (
         f"master {config.id} does not serve. Set {config.data_dir} aside; if a majority of the "
         f"other masters is well, `dfs master remove {config.id}` and add this one under a new id; "
-        "otherwise load a dump: docs/operate/metadata.md"
+        "otherwise load a dump: docs/operate/backup.md"
     )
 
 

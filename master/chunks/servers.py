@@ -554,20 +554,20 @@ class Chunkservers:
         if message.lineage > self._raft.lineage:
             text = f"chunkserver {message.server} belongs to the group of masters that replaced"
             text += f" the one of {self._env.name}: stop this master, its state is out of date"
-            raise Failure(Code.CONFIG, f"{text} (docs/operate/metadata.md)")
+            raise Failure(Code.CONFIG, f"{text} (docs/operate/backup.md)")
         if message.born_ns not in (0, queries.born_ns(self._tables)):
             text = (
                 f"chunkserver {message.server} has data of another cluster {self._cluster!r}, which"
             )
             text += " this one would delete: were its masters started on empty disks? Load a dump"
-            raise Failure(Code.CONFIG, f"{text} (docs/operate/metadata.md)")
+            raise Failure(Code.CONFIG, f"{text} (docs/operate/backup.md)")
         is_ahead = message.top_handle >= queries.next_handle(self._tables)
         if is_ahead and recovering(self._tables) is None:
             text = (
                 f"chunkserver {message.server} has chunks that {self._env.name} never gave out, and"
             )
             text += " would delete: its state is an old copy"
-            raise Failure(Code.CONFIG, f"{text} (docs/operate/metadata.md)")
+            raise Failure(Code.CONFIG, f"{text} (docs/operate/backup.md)")
 
     async def _refuse_twin(self, old: LiveServer, address: str) -> None:
         """Raise Failure CONFIG if the process that has registered with that id still runs."""

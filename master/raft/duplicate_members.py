@@ -28,7 +28,7 @@ def reason(id: int, refused: str, running: str) -> str:
     """Return why the process at the address `refused` may not take part."""
     return (
         f"master {id} runs already at {running}, so the one at {refused} is a clone: stop it. To "
-        "add a master, give it a new id and an empty data_dir (docs/operate/metadata.md)"
+        "add a master, give it a new id and an empty data_dir (docs/operate/operations.md)"
     )
 
 

@@ -40,7 +40,7 @@ _MISSED_AGAIN_S = 60.0
 _MISSING = (
     "%s: no leader can be elected, since this master has no connection to most others: %s. Start "
     "them. If masters have new addresses, change `masters` in the configuration of this one, then "
-    "restart it or send it SIGHUP (docs/operate/metadata.md, New addresses)"
+    "restart it or send it SIGHUP (docs/operate/operations.md, New addresses)"
 )
 
 

@@ -86,7 +86,7 @@ def refusal(known: dict[int, Member], id: int, nonce: bytes) -> str | None:
         "mount it and start the master again. If this master had another id before, give it that "
         "one again. Only if the disk is lost, the master must come back under a new "
         f"id: `dfs master remove {id}`, give it a new id in its configuration, empty its data_dir "
-        "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operate/metadata.md)"
+        "and start it, then `dfs master add NEW-ID ADDRESS` (docs/operate/operations.md)"
     )
 
 
@@ -98,7 +98,7 @@ def outdated(mine: int, theirs: int, id: int) -> str | None:
         f"the disk of master {id} is of the group of masters that was replaced by one founded "
         f"anew (lineage {mine}, it has {theirs}); what it holds is out of date: set its data_dir "
         f"aside, start it on an empty one, then `dfs master add {id} ADDRESS` "
-        "(docs/operate/metadata.md)"
+        "(docs/operate/backup.md)"
     )
 
 

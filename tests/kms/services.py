@@ -37,7 +37,7 @@ from tests.support.certificates import make_certificate
 from tests.support.endpoints import free_port, listens
 from tests.waiting import until
 
-MANUAL = (ROOT / "docs/operate/key-management.md").read_text()
+MANUAL = (ROOT / "docs/operate/security.md").read_text()
 POLICIES = dict(re.findall(r"```hcl\n# (\S+)\n(.*?)```", MANUAL, re.DOTALL))
 SERVER, OPERATOR = "dfs-server", "dfs-operator"
 

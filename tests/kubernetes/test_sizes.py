@@ -14,7 +14,7 @@ from tests.kubernetes.images import ROOT
 
 GIB = 1 << 30
 VALUES = yaml.safe_load((ROOT / "packaging/helm/dfs/values.yaml").read_text())
-PAGE = (ROOT / "docs/operate/sizing.md").read_text()
+PAGE = (ROOT / "docs/operate/hardware.md").read_text()
 FILES = 1_000_000
 PAGE_ROUNDING = 3  # the worst case: LMDB gives each value of 1,400 bytes a page of its own
 

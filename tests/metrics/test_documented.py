@@ -31,11 +31,11 @@ def test_alerts_look_at_metrics_that_exist(exposed: list[str]) -> None:
         assert base in exposed, f"an alert asks for {name}"
 
 
-def test_every_alert_has_a_section_that_says_what_to_do() -> None:
+def test_every_alert_has_a_row_that_says_what_to_do() -> None:
     alerts = re.findall(r"- alert: (\w+)", ALERTS)
-    sections = re.findall(r"(?m)^### (Dfs\w+)\n(?=\w)", MONITORING)
+    cells = re.findall(r"(?m)^\|[^|]*\| (Dfs[^|]+) \| \S", MONITORING)
     assert alerts
-    assert sorted(sections) == sorted(alerts)
+    assert sorted(", ".join(cells).split(", ")) == sorted(alerts)
 
 
 def test_names_keep_to_prometheus_conventions(exposed: list[str]) -> None:

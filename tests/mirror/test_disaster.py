@@ -1,4 +1,4 @@
-"""Two real clusters, over a link with delay and loss, go through `docs/operate/mirror.md`."""
+"""Two real clusters, over a link with delay and loss, go through `docs/operate/backup.md`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ sys.path.append(str(ROOT / "scripts/bench"))
 two_sites = importlib.import_module("two_sites")
 Refused = importlib.import_module("workloads.place").Refused
 
-MANUAL = (ROOT / "docs/operate/mirror.md").read_text()
+MANUAL = (ROOT / "docs/operate/backup.md").read_text()
 PATIENCE_S = 120
 GIT = "git", "-c", "user.name=N", "-c", "user.email=E", "-c", "core.fsync=all"
 S3 = """

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PAGE = Path(__file__).parents[2] / "docs/operate/install.md"
-LARGE_MACHINES = PAGE.with_name("large-machines.md")
+LARGE_MACHINES = PAGE.with_name("hardware.md")
 SHARDS = PAGE.with_name("shards.md")
 _BLOCK = re.compile(r"^```sh on (all|\d)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 

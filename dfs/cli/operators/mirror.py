@@ -47,7 +47,7 @@ def command() -> None:
     """Keep a read-only copy of the cluster at a second site, and switch over to it.
 
     `dfs mirror run` runs at both sites. `dfs mirror follow` makes an empty cluster the mirror.
-    docs/operate/mirror.md has the steps, also those for a disaster.
+    docs/operate/backup.md has the steps, also those for a disaster.
     """
 
 

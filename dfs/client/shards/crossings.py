@@ -179,7 +179,7 @@ def unusable(root: int, why: bytes) -> Failure:
     """Return the error for a junction that an old dump or a lagging mirror has left (S11)."""
     what = "has moved to another shard" if why == MOVED else "is an incomplete copy"
     about = f"volume {present_of(root)} of shard {shard_of(root)} {what}"
-    return Failure(Code.UNAVAILABLE, f"{about}: see docs/operate/moving-volumes.md")
+    return Failure(Code.UNAVAILABLE, f"{about}: see docs/operate/shards.md")
 
 
 def missing(root: int) -> Failure:

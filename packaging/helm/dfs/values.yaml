@@ -23,7 +23,7 @@ diskCache:
 
 masters:
   ids: [1, 2, 3] # by pod. A master that has lost its disk needs a new id.
-  size: 60Gi # see docs/operate/sizing.md; counts at the installation only, as for chunkservers
+  size: 60Gi # see docs/operate/hardware.md; counts at the installation only, as for chunkservers
   storageClass: "" # of its disk, which should be local; by default the default class
   config: "" # more lines for master.toml
   resources: {requests: {cpu: 250m, memory: 512Mi}}

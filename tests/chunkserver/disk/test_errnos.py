@@ -19,12 +19,10 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.world import World
 from tests.simulation.world.disk import Media
 from tests.simulation.world.env import NodeEnded
-from tests.support.errnos import ALL_ERRNOS, UNKNOWN_ERRNO, documented
+from tests.support.errnos import ALL_ERRNOS, DISK_FAILURES, FULL, REFUSALS, SHORTAGES, UNKNOWN_ERRNO
 
 REPLICA = f"/a/replicas/0/{1:016x}"
 ARRIVING = f"/a/arriving/{1:016x}"
-SHORTAGES, FULL = documented("shortage"), documented("no space")
-REFUSALS, DISK_FAILURES = documented("refusal"), documented("failed disk")
 OF_EACH_KIND = (errno.EMFILE, errno.EDQUOT, errno.EACCES, errno.ESHUTDOWN, UNKNOWN_ERRNO)
 
 
@@ -102,7 +100,7 @@ async def look_up_fails(node: Node, code: int) -> None:
 
 
 @pytest.mark.parametrize("scenario", [read_fails, write_fails, sync_fails, look_up_fails])
-def test_each_errno_has_the_effect_that_the_manual_gives_it(scenario) -> None:
+def test_each_errno_has_the_effect_of_its_kind(scenario) -> None:
     assert {errno.EMFILE, errno.ENOMEM} <= SHORTAGES
     for code in ALL_ERRNOS:
         simulated(scenario, code)

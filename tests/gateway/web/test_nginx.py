@@ -65,7 +65,7 @@ class Edge:
         return f"127.0.0.1:{self.ports[name]}"
 
     def configure(self):
-        (proxy,), (zone, included, links, public) = blocks_of("web.md"), blocks_of("edge.md")
+        proxy, zone, included, links, public = blocks_of("gateways.md")
         example = zone + proxy.replace("location / {", links + "location / {") + public
         for old, new in (
             ("listen 443", f"listen {self.address('nginx')}"),

@@ -112,7 +112,7 @@ def test_damage_is_named_with_what_to_do(
     assert caught.value.code is Code.DISK
     assert state_of(config) in message
     assert f"dfs master remove {ID}" in message
-    assert "docs/operate/metadata.md" in message
+    assert "docs/operate/backup.md" in message
     assert "\n" not in message
 
 

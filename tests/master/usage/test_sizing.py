@@ -1,4 +1,4 @@
-"""The example of `docs/operate/sizing.md` on a simulated cluster with the default schedules."""
+"""The example of `docs/operate/space.md` on a simulated cluster with the default schedules."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.simulation.cluster import CHUNKS
 from tests.support.scenarios import content
 from tests.support.sim_packs import Packs, simulate
 
-PAGE = Path(__file__).parents[3] / "docs/operate/sizing.md"
+PAGE = Path(__file__).parents[3] / "docs/operate/space.md"
 GIB = BLOCK_BYTES  # in the simulation
 COPIES = 3
 DAYS, BUSY_DAYS, WORKING_HOURS = 27, 8, 8
