@@ -71,31 +71,15 @@ nav:
       - reference/release-notes.md
   - Internals:
       - internals/data-path.md
-      - internals/lanes.md
-      - internals/server-lanes.md
-      - internals/failures.md
-      - internals/health.md
-      - internals/history.md
-      - internals/rewind.md
-      - internals/gateways.md
-      - internals/invariants.md
       - internals/leases.md
       - internals/pages.md
-      - internals/locks.md
-      - internals/quotas.md
       - internals/replay.md
       - internals/resuming.md
-      - internals/clones.md
-      - internals/packs.md
-      - internals/key-management.md
-      - internals/erasure.md
-      - internals/disk-cache.md
-      - internals/mirror.md
-      - internals/credentials.md
-      - internals/volumes.md
-      - internals/shards.md
-      - internals/drive.md
-      - internals/encrypted-folders.md
       - internals/raft.md
+      - internals/failures.md
+      - internals/packs.md
+      - internals/history.md
+      - internals/subsystems.md
+      - internals/invariants.md
       - internals/simulation.md
       - internals/mutants.md

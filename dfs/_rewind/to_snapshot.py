@@ -69,7 +69,17 @@ async def plan(
 
 
 class _Pairing:
-    """The steps are those of `docs/internals/rewind.md`."""
+    """Gives each name of the snapshot the first of these partners that exists.
+
+    1. Its inode, under any name in the folder.
+    2. The file that has replaced it by saves, as its identity or the trash shows.
+    3. Its inode in the trash.
+    4. The file that has the name now, unless that is known to be another one.
+
+    A copy that an earlier rewind has restored under the name comes before 2 and 3. It also comes
+    before 1 if the inode was written since, or had hard links out of sight. Steps 2 and 4 never
+    take a hard link of another file of the snapshot. A name without a partner gets a new copy.
+    """
 
     def __init__(
         self, shard: Client, caller: Credentials, old: list[Entry], new: list[Entry]

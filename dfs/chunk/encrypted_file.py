@@ -8,7 +8,9 @@
 
 XTS encrypts each 16 bytes by themselves. So after an interrupted write every sector is old or new,
 as in a plain file, and a chunkserver recovers both alike. It does not authenticate: the checksums
-find damage.
+find damage. Tags would have to change atomically with each overwritten sector, and counter mode
+would reuse its key stream. The checksum table is encrypted too, since a checksum would give away a
+short secret.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 The leader renames a small tree in one operation. A larger one first gets a temporary quota, which
 counts it. It then moves like any directory with a quota: in one operation, and only if it fits.
 Removing the temporary quota reassigns its inodes. The leader does that if this client dies.
+
+One operation for a large tree would stall the masters for longer than an election timeout. Nor can
+the tags follow after the rename: volumes and holds rely on a tag to say which directories are above
+an inode. A mirror that is promoted during the steps keeps the temporary quota, which has no limits.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""File locks of this client's programs. The protocol is `docs/internals/locks.md`.
+"""File locks of this client's programs. The protocol is `docs/internals/leases.md`.
 
 Owns the locks that programs hold and wait for. Invariants:
 

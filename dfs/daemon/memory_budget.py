@@ -10,6 +10,9 @@ granted only to owners who have less than an eighth. So one client cannot lock t
 
 The functions of this module work on the claim of the running task. Without one, as in commands,
 they do nothing.
+
+A gateway's caches of file data, inodes and documents are outside of the budget, and have limits of
+their own. `tests/http/test_resident.py` compares the estimates with real gateways under load.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a rewind asks of the leader. Wire ids 1760 to 1779.
 
 None of these changes anything, and none is stored. Snapshots are named by their numbers, and 0 is
-the present. `docs/internals/rewind.md` has the rules.
+the present. `dfs._rewind` has the rules.
 """
 
 from __future__ import annotations

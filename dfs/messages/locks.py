@@ -1,4 +1,4 @@
-"""File locks: messages of clients, the leader and operators (`docs/internals/locks.md`).
+"""File locks: messages of clients, the leader and operators (`docs/internals/leases.md`).
 
 Wire ids 100 to 109, 89 and 690.
 """

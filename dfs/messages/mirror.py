@@ -1,6 +1,6 @@
 """A second site: what `dfs mirror` and the leader of its own cluster say. Wire ids 609 to 639.
 
-`docs/internals/mirror.md` has the design, and `dfs.mirror.protocol` the messages between the sites.
+`dfs.mirror` has the rules, and `dfs.mirror.protocol` the messages between the sites.
 Masters store `Site` as it is encoded here.
 """
 

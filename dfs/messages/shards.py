@@ -1,4 +1,4 @@
-"""Shards and junctions (`docs/internals/shards.md`). Wire ids 1500-1509, 1581."""
+"""Shards and junctions (`docs/internals/subsystems.md`). Wire ids 1500-1509, 1581."""
 
 from __future__ import annotations
 

@@ -5,6 +5,10 @@ No request waits longer than `DELAY_MAX_S`, or its client would take the server 
 would is refused after that time, as THROTTLED, and clients repeat it.
 
 Gateways use the same bucket with their own waiting times (`dfs.gateway.common._rates`).
+
+A server does not throttle by leaving the connection unread: that would hold up heartbeats and
+answers to recalls, and so end sessions. Clients shrink their write buffers to their limit, or a
+recall would wait for a long queue of throttled writes.
 """
 
 from __future__ import annotations

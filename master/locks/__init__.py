@@ -1,1 +1,1 @@
-"""File locks between clients: who holds them and who waits (`docs/internals/locks.md`)."""
+"""File locks between clients: who holds them and who waits (`docs/internals/leases.md`)."""

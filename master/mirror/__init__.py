@@ -1,4 +1,4 @@
-"""The leader's part in mirroring (`docs/internals/mirror.md`).
+"""The leader's part in mirroring. `dfs.mirror` has the rules.
 
 service      puts the parts together; the status
 site         changes the site's record

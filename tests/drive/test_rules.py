@@ -1,4 +1,4 @@
-"""Seeds of the simulator pass, and find mutants of the rules (docs/internals/drive.md).
+"""Seeds of the simulator pass, and find mutants of the rules of `dfs.drive`.
 
 `test_syncing.py` and `test_gateway.py` have the mutants that need a scenario.
 """

@@ -1,4 +1,4 @@
-"""A scene for each rule of docs/internals/erasure.md, and the mutants that it has to notice."""
+"""A scene for each rule of `master.erasure`, and the mutants that it has to notice."""
 
 from __future__ import annotations
 

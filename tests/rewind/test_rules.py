@@ -1,4 +1,4 @@
-"""The rules of docs/internals/rewind.md, and the refusals. Each edit must make its case fail."""
+"""The rules of `dfs._rewind`, and the refusals. Each edit must make its case fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of `docs/internals/server-lanes.md`, on simulated chunkservers, and their mutants."""
+"""The rules of `chunkserver._lanes`, on simulated chunkservers, and their mutants."""
 
 import dataclasses
 import errno

@@ -6,6 +6,10 @@ Invariants:
   failed change or a dead writer has left there is overwritten.
 - One request at a time changes a borrowed block. A second one would send the base's bytes again,
   over those of the first.
+
+The commit cannot be deferred like a size: after a client's death the leader would have to resync
+every overlay of the file, and tell whole blocks from torn ones. Nor can the write fan out, since no
+server would know that the replicas differ if the client died meanwhile.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ junction leads nowhere, the error is EIO and never ENOENT, which would mean that
 
 While a shard is silent, listings show a *stand-in* for each of its volumes: a closed directory with
 the root's number and the flag `STAND_IN`. Nobody may cache it, and whatever is done with it waits
-for the shard or fails.
+for the shard or fails. A mount's lookup gets one too, because the kernel locks the parent directory
+while a lookup waits.
 """
 
 from __future__ import annotations

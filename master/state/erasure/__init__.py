@@ -1,4 +1,4 @@
-"""The replicated part of erasure, from level 12 on (docs/internals/erasure.md).
+"""The replicated part of erasure, from level 12 on. `master.erasure` has the rules.
 
     records        erasures, their selected and kept inodes, and the cleaning
     commands       the commands of the log, and those that only store these records

@@ -9,4 +9,7 @@ masters pass it on in the same step as the operation, since only they see every 
     commands     what gateways and commands ask for
 
 Invariant: an identity has at most one holder, and an inode holds at most one identity.
+
+An identity is no extended attribute, because clients apply renames themselves: an older mount would
+compute other rows than the masters.
 """

@@ -1,4 +1,4 @@
-"""The replicated state of mirroring, from level 7 on (`docs/internals/mirror.md`).
+"""The replicated state of mirroring, from level 7 on. `dfs.mirror` has the rules.
 
 commands   its commands of the log
 records    the site's role, its marks, staged rows and the map of chunks: formats and look-ups

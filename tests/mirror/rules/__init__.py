@@ -1,4 +1,4 @@
-"""A scene for each rule of `docs/internals/mirror.md`, and the mutants that it has to catch."""
+"""A scene for each rule of `dfs.mirror`, and the mutants that it has to catch."""
 
 from tests.mirror.rules import protection, rounds
 from tests.mirror.rules.common import MUTANTS, SCENES
