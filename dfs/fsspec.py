@@ -34,9 +34,15 @@ from fsspec.spec import AbstractFileSystem
 from fsspec.utils import check_contained, isfilelike
 
 from dfs.library import aio, fsspec_paths
-from dfs.library.blocking import FileSystem, complete
+from dfs.library.blocking import FileSystem, complete, coroutines_of
 from dfs.library.connection import Connection
-from dfs.library.fsspec_files import CompressingFile, DeferredAppend, NestingTransaction, TextWriter
+from dfs.library.fsspec_files import (
+    CompressingFile,
+    DeferredAppend,
+    NestingTransaction,
+    TextWriter,
+    with_parents,
+)
 from dfs.library.fsspec_files import DfsFile as DfsFile
 from dfs.library.fsspec_moves import Move, lstat_or_none, make_like
 from dfs.library.fsspec_paths import Pair, Selection, as_text, error_at
@@ -251,7 +257,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if (found := self.fs.stat(source)).is_directory:
             make_like(self.fs, target, found)
         else:
-            self._with_parents(target, lambda: self.fs.copy(source, target))
+            with_parents(self, target, lambda: self.fs.copy(source, target))
 
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
@@ -339,20 +345,13 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
                 raise
             raise NotImplementedError(f"{path} exists, and its time cannot be set") from None
 
-    def _with_parents(self, path: str, call: Callable[[], Any]) -> Any:
-        try:
-            return call()
-        except FileNotFoundError:
-            self.makedirs(self._parent(path), exist_ok=True)
-            return call()
-
     def cat_file(
         self, path: str, start: int | None = None, end: int | None = None, **options: Any
     ) -> bytes:
         if options.get("compression"):
             with self.open(path, compression=options["compression"]) as plain:
                 return bytes(plain.read()[start:end])
-        file = complete(self.fs._aio._open(self._strip_protocol(path), "rb"))
+        file = complete(aio.open_file(coroutines_of(self.fs), self._strip_protocol(path), "rb"))
         try:
             first, stop, _step = slice(start, end).indices(complete(file.size()))
             return complete(file.pread(max(0, stop - first), first))
@@ -415,7 +414,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return DfsFile(self, path, mode, **options)
         if options.get("autocommit", True):
             opening = functools.partial(self.fs.open, path, mode)
-            return opening() if "r" in mode else self._with_parents(path, opening)
+            return opening() if "r" in mode else with_parents(self, path, opening)
         if "+" in mode:
             raise error_at(errno.ENOTSUP, path, "A transaction cannot change a file in place")
         return DeferredAppend(self, path, mode, **options)

@@ -49,7 +49,7 @@ class Periodic:
         retry_s: float = RETRY_S,
         expected: tuple[type[Exception], ...] = (Failure,),
     ) -> None:
-        self._env = env
+        self.env = env
         self._once = once
         self._interval_s = interval_s
         self._starts_at_once = starts_at_once
@@ -73,7 +73,7 @@ class Periodic:
         if self._starts_at_once:
             self.wake()
         while True:
-            await self._env.clock.wait(self._wake, self._pause_s())
+            await self.env.clock.wait(self._wake, self._pause_s())
             self._wake = trio.Event()
             await self._pass()
 
@@ -88,25 +88,25 @@ class Periodic:
             await self._once()
         except self._expected as error:
             self._count(error)
-            is_lasting = self._env.clock.monotonic() >= self._failing_since_s + LASTING_S
+            is_lasting = self.env.clock.monotonic() >= self._failing_since_s + LASTING_S
             level = self._LASTING_LEVEL if is_lasting else logging.INFO
             if self._is_news(level):
-                log.log(level, _FAILED, self._env.name, self.name, self.problem)
+                log.log(level, _FAILED, self.env.name, self.name, self.problem)
         except Exception as bug:
             if self._STOPS_ON_BUGS:
                 raise
             self._count(bug)
             if self._is_news(logging.ERROR):
-                log.exception(_FAILED, self._env.name, self.name, self.problem)
+                log.exception(_FAILED, self.env.name, self.name, self.problem)
         else:
             self._failures_in_a_row = 0
             self._logged = None
             self.problem = ""
-            self.last_success_ns = self._env.clock.wall_ns()
+            self.last_success_ns = self.env.clock.wall_ns()
 
     def _count(self, error: Exception) -> None:
         if not self._failures_in_a_row:
-            self._failing_since_s = self._env.clock.monotonic()
+            self._failing_since_s = self.env.clock.monotonic()
         self._failures_in_a_row += 1
         self.failures += 1
         self.problem = error.message if isinstance(error, Failure) else repr(error)

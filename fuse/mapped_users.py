@@ -33,7 +33,7 @@ class MappedOperations(Operations):
     def __init__(self, client: Client, *arguments: Any, **options: Any) -> None:
         super().__init__(client, *arguments, **options)
         self._sessions = client.shared.sessions
-        self._kernel_cache.is_closed = self._is_closed
+        self.kernel_cache.is_closed = self._is_closed
 
     @handler
     async def lookup(
@@ -58,8 +58,8 @@ class MappedOperations(Operations):
 
     @handler
     async def getattr(self, inode: InodeT, ctx: Ctx) -> pyfuse3.EntryAttributes:
-        if self._kernel_cache.has_names_though_closed(inode) and self._is_mapped(ctx):
-            await self._kernel_cache.invalidate_names_in(inode)
+        if self.kernel_cache.has_names_though_closed(inode) and self._is_mapped(ctx):
+            await self.kernel_cache.invalidate_names_in(inode)
         return await super().getattr(inode, ctx)
 
     @handler
@@ -73,7 +73,7 @@ class MappedOperations(Operations):
         credential = self._sessions.credential
         if credential is None or not rights.limits_users(credential):
             return False
-        found = self._backend.known_row(directory)
+        found = self.backend.known_row(directory)
         if found is None:
             return True
         if credential.user is not None:
@@ -92,7 +92,7 @@ class MappedOperations(Operations):
     async def _must_permit(self, inode: int, ctx: Ctx, want: int) -> None:
         credential = self._sessions.credential
         assert credential is not None
-        found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
+        found = self.backend.known_attributes(inode) or await self.attributes_or_last(inode)
         if may(found, rights.mapped(credential, callers.caller_of(ctx)), want):
             return
         if not may(found, rights.mapped(credential, callers.full_caller_of(ctx)), want):

@@ -248,9 +248,9 @@ class Mounting:
         self.meter = FuseMeter(env, self.kernel_cache.cached_names)
         self.meter.watch(self.operations)
         self.operations.writes.runs.on_answered = self.meter.count_run
-        self._env = env
-        self._config = config
-        self._place = place
+        self.env = env
+        self.config = config
+        self.place = place
         self._device = ""  # major:minor of the mounted device
         self._hurry = trio.Event() if hurry is None else hurry
         # Monotonic time by which the process has to end, once the end has begun.
@@ -264,7 +264,7 @@ class Mounting:
         self._wants_lanes = not why_not
         if why_not:
             level = logging.WARNING if why_not == NOT_BUILT else logging.INFO
-            log.log(level, "%s reads without lanes: %s", self._place.mountpoint, why_not)
+            log.log(level, "%s reads without lanes: %s", self.place.mountpoint, why_not)
             for of_shard in client.open_clients():
                 of_shard.shared.sessions.lacks_lanes = True
 
@@ -294,8 +294,8 @@ class Mounting:
                 nursery.start_soon(self.kernel_cache.sizes.run)
                 nursery.start_soon(self._kernel_leases.run)
                 await nursery.start(self._calls.run)  # a request may be waiting already
-                nursery.start_soon(self.operations.waiting.run, self._env.clock)
-                nursery.start_soon(trim_when_idle, self._env)
+                nursery.start_soon(self.operations.waiting.run, self.env.clock)
+                nursery.start_soon(trim_when_idle, self.env)
                 nursery.start_soon(self._when_started, on_ready, known)
                 nursery.start_soon(self._unmount_on_stop, stop, fast, nursery.cancel_scope)
                 nursery.start_soon(self._end_when_late, stop, nursery.cancel_scope)
@@ -304,13 +304,13 @@ class Mounting:
                 if fast is not None and descriptor is not None and self._wants_lanes:
                     nursery.start_soon(self._begin_lanes(descriptor, fast).run)
                 try:
-                    await pyfuse3.main(max_tasks=self._config.max_tasks)
+                    await pyfuse3.main(max_tasks=self.config.max_tasks)
                 finally:
-                    self._stop_lanes()  # another file may soon get the device's number
+                    self.stop_lanes()  # another file may soon get the device's number
                     await self._end_session()
                 nursery.cancel_scope.cancel()
         await self._make_durable()
-        log.info("%s is unmounted", self._place.mountpoint)
+        log.info("%s is unmounted", self.place.mountpoint)
 
     def _use(self, fast: waiter.Waiter) -> None:
         self._backend.locking.up_to_date = fast.until_read
@@ -319,8 +319,8 @@ class Mounting:
     def _begin_lanes(self, descriptor: int, fast: waiter.Waiter) -> KernelReads:
         pages = self.operations.pages
         lanes = self._lanes = KernelReads(
-            self._env,
-            self._config,
+            self.env,
+            self.config,
             descriptor,
             handles=self.operations.handles,
             pages=pages,
@@ -332,13 +332,13 @@ class Mounting:
         fast.use_lanes(lanes)
         return lanes
 
-    def _stop_lanes(self) -> None:
+    def stop_lanes(self) -> None:
         if self._lanes is not None:
             self._lanes.stop()
 
     async def _make_durable(self) -> None:
         """Make all written data durable after the unmount, when no program can call fsync."""
-        with self._env.clock.move_on_after(self._seconds_left()) as scope:
+        with self.env.clock.move_on_after(self._seconds_left()) as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._cancel_when_hurried, scope)
                 nursery.start_soon(self._log_what_is_unwritten)
@@ -353,8 +353,8 @@ class Mounting:
 
     def _seconds_left(self) -> float:
         """The time left until the shutdown deadline, which the first call sets."""
-        now = self._env.clock.monotonic()
-        self._end_by = min(self._end_by, now + self._config.sync_timeout_s)
+        now = self.env.clock.monotonic()
+        self._end_by = min(self._end_by, now + self.config.sync_timeout_s)
         return max(0.0, self._end_by - now)
 
     async def _cancel_when_hurried(self, scope: trio.CancelScope) -> None:
@@ -362,11 +362,11 @@ class Mounting:
         scope.cancel()
 
     async def _log_what_is_unwritten(self) -> None:
-        await self._env.clock.sleep(LOG_AFTER_S)
+        await self.env.clock.sleep(LOG_AFTER_S)
         log.warning(
             "%s: waiting for the cluster to take what was written, for %.0f s at most: %s. Another"
             " SIGTERM gives it up",
-            self._place.mountpoint,
+            self.place.mountpoint,
             self._seconds_left(),
             self._backend.unwritten() or "it is to be made durable",
         )
@@ -377,25 +377,25 @@ class Mounting:
         Returns the descriptor of /dev/fuse, which pyfuse3 does not show; None if not found.
         """
         self._threads.before_start = lambda: self._guard.start(
-            self._place.mountpoint, self._device, self._kernel.descriptor
+            self.place.mountpoint, self._device, self._kernel.descriptor
         )
         before = _fuse_descriptors()
-        self._begin_session(self._place.mountpoint)
+        self.begin_session(self.place.mountpoint)
         new = [d for d in _fuse_descriptors() if d not in before]
         return new[0] if len(new) == 1 else None
 
-    def _begin_session(self, where: str) -> None:
+    def begin_session(self, where: str) -> None:
         self._calls.install()
         try:
-            pyfuse3.init(self.operations, where, self._place.options)
+            pyfuse3.init(self.operations, where, self.place.options)
         except RuntimeError as error:
-            about = f"cannot mount at {self._place.mountpoint}: {error}"
+            about = f"cannot mount at {self.place.mountpoint}: {error}"
             raise Failure(Code.ERRNO, about, errno=errno.EPERM) from None
         lacking = self._calls.lacking()
-        if lacking and self._place.root != pyfuse3.ROOT_INODE:
+        if lacking and self.place.root != pyfuse3.ROOT_INODE:
             pyfuse3.close()
             raise Failure(Code.CONFIG, f"this installation cannot mount a volume: {lacking}")
-        if lacking and self._place.local_locks:
+        if lacking and self.place.local_locks:
             log.warning("locks, fallocate, holes and flags are the kernel's own: %s", lacking)
         elif lacking:
             pyfuse3.close()
@@ -406,12 +406,12 @@ class Mounting:
         self, on_ready: Callable[[], None], known: Callable[[], Awaitable[None]] | None
     ) -> None:
         await self.operations.started.wait()
-        mountpoint = self._place.mountpoint
+        mountpoint = self.place.mountpoint
         mounted = mountpoints.mounted_at(mountpoint)
         if mounted is not None:
             self._device = self._threads.device = self._kernel_leases.device = mounted.device
             self._raise_read_ahead()
-            await self._env.run_blocking(partial(systemd.mark_as_network, mounted), LANE)
+            await self.env.run_blocking(partial(systemd.mark_as_network, mounted), LANE)
         if known is not None:
             text = "is mounted, but no master answers yet. Programs wait there until one does"
             print(f"dfs: {mountpoint} {text}", file=sys.stderr)
@@ -419,16 +419,16 @@ class Mounting:
             await known()
         # In a thread, because the request goes through the kernel and comes back to this event
         # loop.
-        await self._env.run_blocking(lambda: mountpoints.look_at(mountpoint), LANE)
-        log.info("%s is mounted at %s", self._place.cluster, mountpoint)
+        await self.env.run_blocking(lambda: mountpoints.look_at(mountpoint), LANE)
+        log.info("%s is mounted at %s", self.place.cluster, mountpoint)
         if known is None:
             on_ready()
         else:
-            await self.operations.root.end_checks(self._env.clock)
+            await self.operations.root.end_checks(self.env.clock)
 
     def _raise_read_ahead(self) -> None:
         try:
-            mountpoints.set_read_ahead(self._device, self._config.read_ahead_kb)
+            mountpoints.set_read_ahead(self._device, self.config.read_ahead_kb)
         except OSError as error:
             log.debug("read-ahead stays as it is: %s", error)
 
@@ -442,34 +442,34 @@ class Mounting:
         except Failure as failure:
             if failure.errno != errno.EBUSY:
                 log.warning("cannot unmount: %s", failure.message)
-        log.warning("%s is in use: its programs lose it now", self._place.mountpoint)
+        log.warning("%s is in use: its programs lose it now", self.place.mountpoint)
         if self.operations.root.is_unknown:  # so they have written nothing
             session.cancel()
             return
-        await self._hand_over()
+        await self.hand_over()
         if fast is not None:
             fast.end()
         pyfuse3.terminate()
         # Handlers that wait for the cluster get some time, although nobody sees their answers.
-        await self._env.clock.sleep(self._config.stop_timeout_s)
+        await self.env.clock.sleep(self.config.stop_timeout_s)
         session.cancel()
 
     async def _end_when_late(self, stop: trio.Event, session: trio.CancelScope) -> None:
         """End the FUSE session at the shutdown deadline, even if the kernel has more to write."""
         await stop.wait()
-        await self._env.clock.wait(self._hurry, self._seconds_left())
+        await self.env.clock.wait(self._hurry, self._seconds_left())
         self._abort()
         session.cancel()
 
     async def _end_when_unmounted(self, fast: waiter.Waiter, session: trio.CancelScope) -> None:
         """End the FUSE session some time after an unmount, even if handlers are still waiting."""
         await fast.ended.wait()
-        await self._env.clock.wait(self._hurry, self._config.stop_timeout_s)
+        await self.env.clock.wait(self._hurry, self.config.stop_timeout_s)
         session.cancel()
 
     async def _unmount(self) -> None:
-        mountpoint = self._place.mountpoint
-        await self._env.run_blocking(lambda: mountpoints.unmount(mountpoint, lazy=False), LANE)
+        mountpoint = self.place.mountpoint
+        await self.env.run_blocking(lambda: mountpoints.unmount(mountpoint, lazy=False), LANE)
 
     async def _sync_all(self) -> None:
         """Do what `dfs sync` asks for, after the kernel was asked to write its dirty pages."""
@@ -483,19 +483,19 @@ class Mounting:
         On a FUSE file system syncfs(2) does not wait for the writes that it begins. So the mount
         takes it as finished when no write has arrived for a short while.
         """
-        operations, clock = self.operations, self._env.clock
-        with clock.move_on_after(self._config.stop_timeout_s):
+        operations, clock = self.operations, self.env.clock
+        with clock.move_on_after(self.config.stop_timeout_s):
             while True:
                 begun = operations.writes.begun
-                await clock.sleep(self._config.quiet_s)
+                await clock.sleep(self.config.quiet_s)
                 if operations.writes.begun == begun == operations.writes.ended:
                     return
 
-    async def _hand_over(self) -> None:
+    async def hand_over(self) -> None:
         """Have the kernel write back the dirty pages of mappings, while the mount still serves."""
-        mountpoint = self._place.mountpoint
+        mountpoint = self.place.mountpoint
         try:
-            await self._env.run_blocking(lambda: mountpoints.sync_file_system(mountpoint), LANE)
+            await self.env.run_blocking(lambda: mountpoints.sync_file_system(mountpoint), LANE)
         except OSError as error:
             log.error("%s: not everything could be flushed: %s", mountpoint, error)
         await self._until_handed_over()
@@ -512,11 +512,11 @@ class Mounting:
         notices = (cache.names, cache.pages, cache.files.notices)
         for queue in notices:
             queue.stop()
-        seconds = self._config.stop_timeout_s
+        seconds = self.config.stop_timeout_s
         with trio.CancelScope(shield=True):
             await self._calls.end()
             for queue in notices:
-                if not await self._env.clock.wait(queue.idle, seconds):
+                if not await self.env.clock.wait(queue.idle, seconds):
                     self._abort()
                     await queue.idle.wait()
         self._kernel.descriptor = None  # another file may soon get its number
@@ -525,7 +525,7 @@ class Mounting:
         self.kernel_cache.mount_is_over()
 
     def _abort(self) -> None:
-        mounted = mountpoints.mounted_at(self._place.mountpoint)
+        mounted = mountpoints.mounted_at(self.place.mountpoint)
         if mounted is None or mounted.device != self._device:
             return
         try:

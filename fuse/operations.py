@@ -125,24 +125,23 @@ class Operations(pyfuse3.Operations):
     ) -> None:
         super().__init__()
         self._snapshots = snapshots
-        self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
+        self.backend, self.kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache, root)
         without = kernel_cache.without_capability
-        self._xattrs = Xattrs(backend, self.root, about, without, kernel_cache.note_acl)
-        self._handles = Handles(self._last_writer_left)
+        self.xattrs = Xattrs(backend, self.root, about, without, kernel_cache.note_acl)
+        self.handles = Handles(self._last_writer_left)
         self._files = kernel_cache.files
-        self._pages = Pages(self._handles, self._files)
-        self.handles, self.pages = self._handles, self._pages  # for lanes
+        self.pages = Pages(self.handles, self._files)
         self._sizes = kernel_cache.sizes
-        self._sizes.only_appends = self._handles.only_appends
+        self._sizes.only_appends = self.handles.only_appends
         self.waiting = Waiting()
-        self.locks = MountLocks(backend, self._handles, self._files, self.waiting)
+        self.locks = MountLocks(backend, self.handles, self._files, self.waiting)
         self._credentials = SetIdCredentials(backend)
         self._copies = CiphertextCopies(backend)
         guards = self._credentials, self._copies
-        self.space = MountSpace(backend, self._handles, kernel_cache, *guards, sync=sync)
+        self.space = MountSpace(backend, self.handles, kernel_cache, *guards, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
-        self._directories: dict[int, Directory] = {}
+        self.directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
         self._own_keys = OwnKeys(backend)
         self._s3 = S3Rules(backend, root, for_backups=True), S3Rules(backend, root)  # by uid != 0
@@ -153,13 +152,11 @@ class Operations(pyfuse3.Operations):
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
         kernel_cache.restarts.request = self.waiting.current
-        self._nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
-        self.writes = Writes(
-            self._pages, self._sizes, self._xattrs, *guards, self.waiting, sync=sync
-        )
+        self.nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
+        self.writes = Writes(self.pages, self._sizes, self.xattrs, *guards, self.waiting, sync=sync)
 
     def _last_writer_left(self, inode: int) -> None:
-        self._xattrs.invalidate_capability(inode)
+        self.xattrs.invalidate_capability(inode)
         if file := self._files.get(inode):
             file.calls.note_no_writers()
 
@@ -170,7 +167,7 @@ class Operations(pyfuse3.Operations):
     async def close(self) -> None:
         """Close the files that the kernel has not released. To be called after the last request."""
         await self._files.finish()
-        await self._handles.close_all()
+        await self.handles.close_all()
 
     # -- names
 
@@ -186,10 +183,10 @@ class Operations(pyfuse3.Operations):
         if parent_inode >= HISTORY:
             return await self._lookup_in_past(parent_inode, name, ctx)
         last = self._name_races.take_last(ctx.pid)
-        inode = self._backend.known_name(parent_inode, name)
+        inode = self.backend.known_name(parent_inode, name)
         if inode == 0 and name not in (self._snapshots, SECOND_NAME):
             return self._absent(parent_inode, name)
-        found = self._backend.known_attributes(inode) if inode else None
+        found = self.backend.known_attributes(inode) if inode else None
         if found is None:
             try:
                 found = await self._find(parent_inode, name)
@@ -198,41 +195,41 @@ class Operations(pyfuse3.Operations):
                     raise
                 return self._absent(parent_inode, name)
         await self._name_races.check(ctx.pid, (parent_inode, name), found, last)
-        if self._kernel_cache.has_moved(parent_inode, name, found.inode):
-            await self._kernel_cache.moved(parent_inode, name, found.inode)
+        if self.kernel_cache.has_moved(parent_inode, name, found.inode):
+            await self.kernel_cache.moved(parent_inode, name, found.inode)
         if stat.S_ISDIR(found.mode):
-            self._backend.entered(parent_inode, name)
-        return self._kernel_cache.entry(parent_inode, name, found)
+            self.backend.entered(parent_inode, name)
+        return self.kernel_cache.entry(parent_inode, name, found)
 
     async def _lookup_in_past(self, parent: int, name: bytes, ctx: Ctx) -> pyfuse3.EntryAttributes:
         found = await self._past.lookup(parent, name, ctx)
-        if name != b".." and self._kernel_cache.has_moved(parent, name, found.inode):
-            await self._kernel_cache.moved(parent, name, found.inode)
+        if name != b".." and self.kernel_cache.has_moved(parent, name, found.inode):
+            await self.kernel_cache.moved(parent, name, found.inode)
         if stat.S_ISDIR(found.mode):
-            self._backend.entered(original(parent), name)
-        return self._kernel_cache.entry(parent, name, found)
+            self.backend.entered(original(parent), name)
+        return self.kernel_cache.entry(parent, name, found)
 
     async def _by_handle(self, inode: int) -> pyfuse3.EntryAttributes:
         """Answer a look-up by file handle, as from an NFS server, of an inode the kernel lacks."""
-        found = self._backend.known_attributes(inode) or await self._attributes(inode)
-        if not found.nlink and not self._backend.is_open(inode):
+        found = self.backend.known_attributes(inode) or await self._attributes(inode)
+        if not found.nlink and not self.backend.is_open(inode):
             # It is about to be removed; the kernel turns this into ESTALE.
             raise refusal(errno.ENOENT)
-        self._kernel_cache.known(inode)
-        return self._kernel_cache.attributes(found)
+        self.kernel_cache.known(inode)
+        return self.kernel_cache.attributes(found)
 
     def _absent(self, directory: int, name: bytes) -> pyfuse3.EntryAttributes:
         """Return a negative entry, or raise ENOENT if the kernel may not cache one."""
-        answer = self._kernel_cache.absent(directory, name)
+        answer = self.kernel_cache.absent(directory, name)
         if answer is None:
             raise refusal(errno.ENOENT)
         return answer
 
     async def forget(self, inode_list: Sequence[tuple[InodeT, int]]) -> None:
         """The kernel has forgotten inodes, so the mount drops what it remembers of them."""
-        self._kernel_cache.forgotten(inode_list)
-        if self._nameless:
-            self._nameless.difference_update(inode for inode, _ in inode_list)
+        self.kernel_cache.forgotten(inode_list)
+        if self.nameless:
+            self.nameless.difference_update(inode for inode, _ in inode_list)
 
     @handler
     @killable
@@ -240,7 +237,7 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, rdev: int, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         must_fit(name)
-        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self.backend, parent_inode, mode)
         return await self._make(MakeNode(parent_inode, name, mode, rdev, caller, ctx.umask), ctx)
 
     @handler
@@ -249,10 +246,10 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         must_fit(name)
-        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self.backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
-            permissions = await before_umask(self._backend, parent_inode, name, permissions)
+            permissions = await before_umask(self.backend, parent_inode, name, permissions)
         operation = MakeDirectory(parent_inode, name, permissions, caller, ctx.umask)
         return await self._make(operation, ctx)
 
@@ -272,9 +269,9 @@ class Operations(pyfuse3.Operations):
         self, inode: InodeT, new_parent_inode: InodeT, new_name: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         must_fit(new_name)
-        caller, first = callers.caller_of(ctx), inode in self._nameless
+        caller, first = callers.caller_of(ctx), inode in self.nameless
         made = await self._make(MakeLink(inode, new_parent_inode, new_name, caller, first), ctx)
-        self._nameless.discard(inode)
+        self.nameless.discard(inode)
         self._files.note_size_set(inode, ctx.pid)
         made.attr_timeout = 0  # see `fuse.kernel_cache`
         return made
@@ -284,8 +281,8 @@ class Operations(pyfuse3.Operations):
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         read_only.check_inode(parent_inode)
         self._removals.removing(ctx.pid)
-        await self._files.note_locked_at(self._backend, parent_inode, name)
-        caller = await callers.displacer_of(ctx, self._backend, (parent_inode, name))
+        await self._files.note_locked_at(self.backend, parent_inode, name)
+        caller = await callers.displacer_of(ctx, self.backend, (parent_inode, name))
         await self._changes.unlink(Unlink(parent_inode, name, caller), ctx)
 
     @handler
@@ -294,14 +291,14 @@ class Operations(pyfuse3.Operations):
         read_only.check_inode(parent_inode)
         if name == self._snapshots:
             await self._must_be_real(parent_inode, name)
-        known = self._backend.known_name(parent_inode, name)
-        inode = known or (await self._backend.lookup(parent_inode, name)).inode
+        known = self.backend.known_name(parent_inode, name)
+        inode = known or (await self.backend.lookup(parent_inode, name)).inode
         self._removals.removing(ctx.pid)
         began_ns, caller = self._removals.began_ns(ctx.pid, inode), callers.caller_of(ctx)
         removal = RemoveDirectory(parent_inode, name, caller, began_ns=began_ns)
         await self._changes.perform(removal, ctx)
         self._removals.removed(ctx.pid, inode)
-        self._kernel_cache.generations.removed(inode)
+        self.kernel_cache.generations.removed(inode)
 
     @handler
     @killable
@@ -321,42 +318,42 @@ class Operations(pyfuse3.Operations):
             await self._must_be_real(parent_inode_new, name_new)
         old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
         for place in (old, new):
-            await self._files.note_locked_at(self._backend, *place)
-        caller = await callers.displacer_of(ctx, self._backend, old, new)
+            await self._files.note_locked_at(self.backend, *place)
+        caller = await callers.displacer_of(ctx, self.backend, old, new)
         operation = Rename(parent_inode_old, name_old, parent_inode_new, name_new, flags, caller)
         replaced = None
-        if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
+        if not flags and self.kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):
-                replaced = await self._backend.lookup(parent_inode_new, name_new)
+                replaced = await self.backend.lookup(parent_inode_new, name_new)
         await self._changes.rename(operation, ctx)
         if replaced is not None and stat.S_ISDIR(replaced.mode):
-            self._kernel_cache.generations.removed(replaced.inode)
-        self._kernel_cache.renamed(old, new)
+            self.kernel_cache.generations.removed(replaced.inode)
+        self.kernel_cache.renamed(old, new)
 
     # -- inodes
 
     @handler
     async def getattr(self, inode: InodeT, ctx: Ctx) -> pyfuse3.EntryAttributes:
-        if self._kernel_cache.restarts.returning:
-            await self._kernel_cache.restarts.until_invalidated(inode, ctx.pid)
-        found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
+        if self.kernel_cache.restarts.returning:
+            await self.kernel_cache.restarts.until_invalidated(inode, ctx.pid)
+        found = self.backend.known_attributes(inode) or await self.attributes_or_last(inode)
         found = await self._sizes.catch_up(found, ctx.pid)
         if inode == self.root.inode:
             self.root.last = found
-        return self._kernel_cache.attributes(found)
+        return self.kernel_cache.attributes(found)
 
     async def statx(self, inode: int) -> bytes:
         """Answer like `getattr`, with the time at which the inode was created."""
-        found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
+        found = self.backend.known_attributes(inode) or await self.attributes_or_last(inode)
         found = await self._sizes.catch_up(found)
-        return statx_of(self._kernel_cache.attributes(found), found.btime_ns)
+        return statx_of(self.kernel_cache.attributes(found), found.btime_ns)
 
-    async def _attributes_or_last(self, inode: int) -> Attributes:
+    async def attributes_or_last(self, inode: int) -> Attributes:
         """Raises ESTALE if the inode is gone, unless it is a directory that is still in use."""
         try:
             return await self._attributes(inode)
         except Failure as failure:
-            return self._kernel_cache.removed(inode, failure) or raise_stale(failure)
+            return self.kernel_cache.removed(inode, failure) or raise_stale(failure)
 
     @handler
     @killable
@@ -376,7 +373,7 @@ class Operations(pyfuse3.Operations):
                 await self._s3[ctx.uid != 0].check_writing(inode)
             if callers.needs_groups(ctx, operation.mode, operation.gid):
                 groups = () if operation.gid is None else (operation.gid,)
-                caller = await callers.permitted_caller_of(ctx, self._backend, inode, *groups)
+                caller = await callers.permitted_caller_of(ctx, self.backend, inode, *groups)
                 operation = replace(operation, caller=caller)
             change: Change = partial(self._set_attributes, operation, ctx)
             if file := self._files.get(inode):
@@ -387,9 +384,9 @@ class Operations(pyfuse3.Operations):
             else:
                 found = await change()
                 if self._files.get(inode):  # it was opened meanwhile, and may have grown
-                    found = await self._backend.attributes(inode)
+                    found = await self.backend.attributes(inode)
                 self._files.note_size_set(inode, ctx.pid)
-            return self._kernel_cache.attributes(found, of_setattr=True)
+            return self.kernel_cache.attributes(found, of_setattr=True)
         except Failure as failure:
             raise_stale(failure)
 
@@ -397,7 +394,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def readlink(self, inode: InodeT, ctx: Ctx) -> FileNameT:
         try:
-            target = await self._backend.read_link(inode)
+            target = await self.backend.read_link(inode)
             self._times.note(inode)
             return FileNameT(target)
         except Failure as failure:
@@ -408,7 +405,7 @@ class Operations(pyfuse3.Operations):
     async def statfs(self, ctx: Ctx) -> pyfuse3.StatvfsData:
         inode = inode_of_request()
         if inode != self.root.inode:
-            return statvfs_of(await self._backend.stat_fs(original(inode)))
+            return statvfs_of(await self.backend.stat_fs(original(inode)))
         return statvfs_of(await self.root.space())
 
     # -- extended attributes
@@ -418,9 +415,9 @@ class Operations(pyfuse3.Operations):
         if name == CAPABILITY:  # the kernel asks before each write through its cache
             if file := self._files.get(inode):
                 file.truncations.note_question(ctx.pid)
-            if file and file.cached_writers and not self._pages.begin_call_at_once(file, ctx.pid):
+            if file and file.cached_writers and not self.pages.begin_call_at_once(file, ctx.pid):
                 return await self._getxattr(inode, name, ctx, file)
-            if self._xattrs.lacks_capability(inode):
+            if self.xattrs.lacks_capability(inode):
                 raise refusal(errno.ENODATA)
         if inode >= HISTORY and name.startswith(b"user."):
             await self._past.must_permit(inode, ctx, READ)
@@ -431,15 +428,15 @@ class Operations(pyfuse3.Operations):
         self, inode: InodeT, name: XAttrNameT, ctx: Ctx, calling: CachedFile | None = None
     ) -> bytes:
         if calling is not None:
-            await self._pages.begin_call(calling, ctx.pid)
+            await self.pages.begin_call(calling, ctx.pid)
         if name == SYNC_NAME:
             await self._sync_all()
             return b""
-        written = self._handles.is_written(inode)
+        written = self.handles.is_written(inode)
         try:
-            return await self._xattrs.get(inode, name, ctx, written=written)
+            return await self.xattrs.get(inode, name, ctx, written=written)
         except Failure as failure:
-            if name == acls.ACCESS and self._kernel_cache.removed(inode, failure):
+            if name == acls.ACCESS and self.kernel_cache.removed(inode, failure):
                 raise refusal(errno.ENODATA) from None  # the kernel's look-up there gives ENOENT
             raise_stale(failure)
 
@@ -452,8 +449,8 @@ class Operations(pyfuse3.Operations):
         if name == SYNC_NAME:
             await self._sync_all()
             return
-        flags = self._xattrs.flags_of(ctx)
-        caller = await callers.setter_of(ctx, self._backend, inode, name)
+        flags = self.xattrs.flags_of(ctx)
+        caller = await callers.setter_of(ctx, self.backend, inode, name)
         await self._change_xattr(SetXattr(inode, name, value, flags, caller), ctx)
 
     @handler
@@ -472,7 +469,7 @@ class Operations(pyfuse3.Operations):
         if self.root.is_unknown:
             return []
         try:
-            names = await self._backend.list_xattrs(original(inode), callers.caller_of(ctx))
+            names = await self.backend.list_xattrs(original(inode), callers.caller_of(ctx))
         except Failure as failure:
             raise_stale(failure)
         return [XAttrNameT(name) for name in names]
@@ -485,10 +482,10 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, flags: FlagT, ctx: Ctx
     ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
         must_fit(name)
-        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self.backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
-            permissions = await before_umask(self._backend, parent_inode, name, permissions)
+            permissions = await before_umask(self.backend, parent_inode, name, permissions)
         operation = Create(parent_inode, name, permissions, True, caller, ctx.umask)
         await self._s3[ctx.uid != 0].check(operation)
         if name == NAMELESS:
@@ -504,9 +501,9 @@ class Operations(pyfuse3.Operations):
                     await abandon(file)
                     raise
                 info = self._opened(file, flags, creator=ctx.pid)
-                if self._handles.is_written(file.inode):
-                    self._xattrs.has_no_capability(file.inode)
-                return info, self._kernel_cache.entry(parent_inode, name, made)
+                if self.handles.is_written(file.inode):
+                    self.xattrs.has_no_capability(file.inode)
+                return info, self.kernel_cache.entry(parent_inode, name, made)
             found = await self._open_found(operation, flags, ctx)
             if found is not None:
                 return found
@@ -525,15 +522,15 @@ class Operations(pyfuse3.Operations):
         except Failure as failure:
             raise_stale(failure)
         info = self._opened(file, flags)
-        self._files.of(self._handles.get(info.fh)).calls.user = ctx.pid
+        self._files.of(self.handles.get(info.fh)).calls.user = ctx.pid
         if not flags & os.O_TRUNC:
             await self._sizes.opened(file)
         return info
 
     @handler
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
-        handle = self._handles.get(fh)
-        data = self._pages.read_at_once(handle, off, size, fills_pages=fills_pages())
+        handle = self.handles.get(fh)
+        data = self.pages.read_at_once(handle, off, size, fills_pages=fills_pages())
         if data is None:
             data = await self._read(handle, off, size)
         handle.note_read(self._times)
@@ -542,17 +539,17 @@ class Operations(pyfuse3.Operations):
     @killable
     async def _read(self, handle: Handle, off: int, size: int) -> Buffer:
         origin = Origin(pid_of_caller(), number_of_request())
-        return await self._pages.read(handle, off, size, fills_pages=fills_pages(), origin=origin)
+        return await self.pages.read(handle, off, size, fills_pages=fills_pages(), origin=origin)
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
-        return await self.writes.write(fh, self._handles.get(fh), off, buf)
+        return await self.writes.write(fh, self.handles.get(fh), off, buf)
 
     @handler
     async def flush(self, fh: FileHandleT) -> None:
         """Handle close(2) of one of possibly several descriptors. Readers do not wait."""
-        if fh != OWN_HANDLE and (self._handles.get(fh).writes or self.locks.are_used):
-            await self._flush(fh, self._handles.get(fh))
+        if fh != OWN_HANDLE and (self.handles.get(fh).writes or self.locks.are_used):
+            await self._flush(fh, self.handles.get(fh))
 
     @killable
     async def _flush(self, number: int, handle: Handle) -> None:
@@ -570,18 +567,18 @@ class Operations(pyfuse3.Operations):
     async def release(self, fh: FileHandleT) -> None:
         if fh == OWN_HANDLE:
             return
-        handle = self._handles.get(fh)
+        handle = self.handles.get(fh)
         await self._files.settle(handle.file.inode)
         try:
             await self.locks.released(handle.file.inode, fh)
         finally:
             self._files.close(handle)
-            await self._handles.close(fh)
+            await self.handles.close(fh)
 
     @handler
     @killable
     async def fsync(self, fh: FileHandleT, datasync: bool) -> None:
-        handle = self._handles.get(fh)
+        handle = self.handles.get(fh)
         file = self._files.of(handle)
         file.calls.note_locked()
         await file.write_backs.settle()
@@ -596,8 +593,8 @@ class Operations(pyfuse3.Operations):
             await self._past.must_permit(inode, ctx, READ)
         number = self._next_directory
         self._next_directory += 1
-        opened = Directory(self._backend, self._kernel_cache, inode, self._removals, ctx.pid)
-        self._directories[number] = opened
+        opened = Directory(self.backend, self.kernel_cache, inode, self._removals, ctx.pid)
+        self.directories[number] = opened
         if inode >= HISTORY:
             opened.fetch = self._past.read_directory
         if self.root.checks and inode == self.root.inode:
@@ -616,12 +613,12 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def releasedir(self, fh: FileHandleT) -> None:
-        self._directories.pop(fh, None)
+        self.directories.pop(fh, None)
 
     @handler
     @killable
     async def fsyncdir(self, fh: FileHandleT, datasync: bool) -> None:
-        await self._backend.commit(self._directory(fh).inode)
+        await self.backend.commit(self._directory(fh).inode)
 
     def stacktrace(self) -> None:
         """Log the stack of every task.
@@ -635,7 +632,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def _find(self, directory: int, name: bytes) -> Attributes:
         try:
-            return await self._backend.lookup(directory, name)
+            return await self.backend.lookup(directory, name)
         except Failure as failure:
             listing = await self._instead(directory, name, failure)
             if listing is None:
@@ -645,7 +642,7 @@ class Operations(pyfuse3.Operations):
     async def _must_be_real(self, directory: int, name: bytes) -> None:
         """Raise EROFS if the name leads to the snapshots."""
         try:
-            await self._backend.lookup(directory, name)
+            await self.backend.lookup(directory, name)
         except Failure as failure:
             listing = await self._instead(directory, name, failure)
             if listing is not None:
@@ -655,7 +652,7 @@ class Operations(pyfuse3.Operations):
         """The list of snapshots, if a look-up of its name has found no entry."""
         if failure.errno != errno.ENOENT:
             return None
-        return await listing_at(self._backend, directory, name, self._snapshots, self.root.inode)
+        return await listing_at(self.backend, directory, name, self._snapshots, self.root.inode)
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:
@@ -663,7 +660,7 @@ class Operations(pyfuse3.Operations):
             return await self.root.attributes()
         if inode >= HISTORY:
             return await self._past.attributes(inode)
-        return await self._backend.attributes(inode)
+        return await self.backend.attributes(inode)
 
     @killable
     async def _must_search_root(self, caller: Credentials) -> None:
@@ -672,12 +669,12 @@ class Operations(pyfuse3.Operations):
     async def _perform(self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
         try:
-            return await self._backend.perform(operation)
+            return await self.backend.perform(operation)
         except Failure as failure:
             if not callers.groups_may_help(ctx, operation.caller, failure):
                 raise
-        caller = await callers.permitted_changer_of(ctx, self._backend, operation)
-        return await self._backend.perform(replace(operation, caller=caller))
+        caller = await callers.permitted_changer_of(ctx, self.backend, operation)
+        return await self.backend.perform(replace(operation, caller=caller))
 
     async def _make(
         self,
@@ -686,40 +683,40 @@ class Operations(pyfuse3.Operations):
     ) -> pyfuse3.EntryAttributes:
         made = await self._changes.perform(operation, ctx)
         assert isinstance(made, Attributes), made
-        self._kernel_cache.restarts.note_done(ctx.pid)
+        self.kernel_cache.restarts.note_done(ctx.pid)
         if isinstance(operation, MakeDirectory):
             made = await self._s3[ctx.uid != 0].marked(operation, made)
             made = await self._own_keys.created(operation, made, ctx.pid)
-        elif self._backend.is_open(made.inode):
+        elif self.backend.is_open(made.inode):
             # This is a new link to a file that is being written, of which the masters know an old
             # size.
-            made = await self._backend.attributes(made.inode)
-        return self._kernel_cache.entry(operation.parent, operation.name, made)
+            made = await self.backend.attributes(made.inode)
+        return self.kernel_cache.entry(operation.parent, operation.name, made)
 
     async def _change_xattr(self, operation: SetXattr | RemoveXattr, ctx: Ctx) -> None:
         if operation.name == CAPABILITY:
-            self._xattrs.invalidate_capability(operation.inode)
+            self.xattrs.invalidate_capability(operation.inode)
         try:
             await self._changes.perform(operation, ctx)
         except Failure as failure:
             raise_stale(failure)
         finally:
             if operation.name == CAPABILITY:
-                self._xattrs.invalidate_capability(operation.inode)
+                self.xattrs.invalidate_capability(operation.inode)
 
     async def _set_attributes(self, operation: SetAttributes, ctx: Ctx) -> Attributes:
         try:
-            return await self._backend.set_attributes(operation)
+            return await self.backend.set_attributes(operation)
         except Failure as failure:
             if not callers.is_refusal(failure):
                 raise
-            again = await as_the_kernel_checked(self._backend, operation, ctx)
+            again = await as_the_kernel_checked(self.backend, operation, ctx)
             if again == operation:
                 raise
-        return await self._backend.set_attributes(again)
+        return await self.backend.set_attributes(again)
 
     async def _create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
-        return await create_or_none(self._backend, operation, flags, ctx)
+        return await create_or_none(self.backend, operation, flags, ctx)
 
     async def _create_nameless(
         self, operation: Create, flags: int, ctx: Ctx
@@ -730,9 +727,9 @@ class Operations(pyfuse3.Operations):
         """
         file = await self._create_or_none(operation, flags | os.O_EXCL, ctx)
         assert file is not None  # a file without a name cannot exist already
-        self._nameless.add(file.inode)
-        self._kernel_cache.known(file.inode)
-        return self._opened(file, flags), self._kernel_cache.attributes(file.attributes)
+        self.nameless.add(file.inode)
+        self.kernel_cache.known(file.inode)
+        return self._opened(file, flags), self.kernel_cache.attributes(file.attributes)
 
     async def _open_found(
         self, operation: Create, flags: int, ctx: Ctx
@@ -744,7 +741,7 @@ class Operations(pyfuse3.Operations):
         not open the file, or if it is not a regular file.
         """
         try:
-            found = await self._backend.lookup(operation.parent, operation.name)
+            found = await self.backend.lookup(operation.parent, operation.name)
             want = callers.wanted_by(flags)
             if not stat.S_ISREG(found.mode) or not may(found, callers.full_caller_of(ctx), want):
                 raise refusal(errno.ESTALE)
@@ -753,7 +750,7 @@ class Operations(pyfuse3.Operations):
             if failure.code is Code.ERRNO and failure.errno == errno.ENOENT:
                 return None
             raise
-        self._kernel_cache.known(file.inode)
+        self.kernel_cache.known(file.inode)
         return self._opened(file, flags, creator=ctx.pid), entry_of(file.attributes)
 
     async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
@@ -765,20 +762,20 @@ class Operations(pyfuse3.Operations):
         try:
             check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
             await self._s3[ctx.uid != 0].check_opening(file, writes=write or truncates)
-            if not ctx.uid and self._backend.known_xattr(inode, RECORD) != b"":
+            if not ctx.uid and self.backend.known_xattr(inode, RECORD) != b"":
                 await self._copies.opened(file, ctx.pid)
             if truncates:
                 await self._files.settle(inode)
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
-                await self._backend.set_attributes(change)
+                await self.backend.set_attributes(change)
         except BaseException:
             await abandon(file)
             raise
         return file
 
     def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> pyfuse3.FileInfo:
-        number = self._handles.add(file, flags)
-        handle = self._handles.get(number)
+        number = self.handles.add(file, flags)
+        handle = self.handles.get(number)
         cached = self._files.open(handle, creator=creator)
         return pyfuse3.FileInfo(
             fh=FileHandleT(number),
@@ -787,7 +784,7 @@ class Operations(pyfuse3.Operations):
         )
 
     def _directory(self, number: int) -> Directory:
-        directory = self._directories.get(number)
+        directory = self.directories.get(number)
         if directory is None:
             raise refusal(errno.EBADF)
         return directory

@@ -11,14 +11,17 @@ import re
 
 from tests.house import FUNCTIONS
 
-# Public names of Python's library: those of named tuples, and `os._exit`.
-OF_PYTHON = {"_asdict", "_fields", "_make", "_replace", "_exit"}
+OF_LIBRARIES = {
+    *("_asdict", "_fields", "_make", "_replace"),  # named tuples
+    *("_exit", "_Hash"),  # os, and the type stubs of hashlib
+    *("_open", "_parent", "_strip_protocol"),  # fsspec's base classes
+}
 
 
 def foreign_private_names(modules):
-    """The uses of another module's underscore names, each under its line in the exceptions."""
+    """The uses of another module's underscore names, one for each module and name."""
     defined = {module.name: _private_definitions(module) for module in modules}
-    ours = set().union(*defined.values()) - OF_PYTHON
+    ours = set().union(*defined.values()) - OF_LIBRARIES
     found = {}
     for module in modules:
         uses = [
@@ -30,8 +33,8 @@ def foreign_private_names(modules):
         foreign = ours - defined[module.name]
         uses += [(node.attr, node) for node in module.nodes(ast.Attribute) if node.attr in foreign]
         for name, node in uses:
-            found[f"{module.path} {name}"] = module.at(node, f"uses {name} of another module")
-    return found
+            found[module.path, name] = module.at(node, f"uses {name} of another module")
+    return list(found.values())
 
 
 def _private_definitions(module):

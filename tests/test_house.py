@@ -219,12 +219,19 @@ add one there. Do not add to {KNOW_SHARDS}."""
 
 def test_no_further_module_tells_shards_apart(code: list[Module]) -> None:
     found = {
-        module.path: module.path
+        module.path
         for module in code
         if not module.path.startswith("dfs/client/shards/")
         and re.search(r"\bshard_of\b", module.source)
     }
-    check_exceptions(found, listed(KNOW_SHARDS), KNOW_SHARDS, SHARDS)
+    exceptions = listed(KNOW_SHARDS)
+    require_none(found - exceptions, SHARDS)
+    require_none(exceptions - found, f"These exceptions are gone. Remove them from {KNOW_SHARDS}:")
+
+
+def test_the_list_of_modules_that_tell_shards_apart_only_shrinks() -> None:
+    advice = f"{SHARDS}\nRemove these lines from {KNOW_SHARDS} again:"
+    require_none(added_entries(KNOW_SHARDS), advice)
 
 
 def test_no_gateway_takes_the_state_of_shard_0_for_that_of_all() -> None:
@@ -252,10 +259,8 @@ def test_documents_name_files_that_exist() -> None:
 # -- public names, private names, and the layers of master
 
 
-PRIVATE_NAMES = "tests/lists/shared_private_names.txt"
-
-SHARED = f"""\
-An underscore on a name means "only this module". Do not add to {PRIVATE_NAMES}.
+SHARED = """\
+An underscore on a name means "only this module".
 Drop the underscore of what several modules share."""
 
 
@@ -264,32 +269,18 @@ def require_none(found, advice):
         pytest.fail("\n".join([advice, *sorted(map(str, found))]), pytrace=False)
 
 
-def check_exceptions(found, exceptions, path, advice):
-    require_none([found[entry] for entry in found.keys() - exceptions], advice)
-    require_none(exceptions - found.keys(), f"These exceptions are gone. Remove them from {path}:")
-
-
-def check_private_names(modules, exceptions):
-    check_exceptions(names.foreign_private_names(modules), exceptions, PRIVATE_NAMES, SHARED)
+def check_private_names(modules):
+    require_none(names.foreign_private_names(modules), SHARED)
 
 
 def test_underscore_names_stay_in_their_module(code):
-    check_private_names(code, listed(PRIVATE_NAMES))
+    check_private_names(code)
 
 
 def test_the_architecture_has_the_layers_of_master_in_their_order():
     text = (ROOT / "ARCHITECTURE.md").read_text()
     table = text.partition("| layer of `master` |")[2].partition("\n\n")[0]
     assert tuple(re.findall(r"`(\w+)`", table)) == house.MASTER_LAYERS
-
-
-@pytest.mark.parametrize(
-    ("path", "advice"),
-    [(PRIVATE_NAMES, SHARED), (KNOW_SHARDS, SHARDS)],
-    ids=["names", "shards"],
-)
-def test_a_list_of_exceptions_only_shrinks(path, advice):
-    require_none(added_entries(path), f"{advice}\nRemove these lines from {path} again:")
 
 
 OWNER = Module(
@@ -311,16 +302,13 @@ OWNER = Module(
 def test_an_underscore_name_of_another_module_fails(source, name):
     modules = [OWNER, Module("dfs/user.py", source)]
     with pytest.raises(pytest.fail.Exception, match=rf"dfs/user.py:\d: uses {name} of another"):
-        check_private_names(modules, set())
-    check_private_names(modules, {f"dfs/user.py {name}"})
+        check_private_names(modules)
 
 
 def test_private_modules_and_the_underscores_of_libraries_may_be_used():
     source = "from dfs import _bag\nfrom dfs._bag import pack\nrow._replace(a=1).__class__"
     modules = [OWNER, Module("dfs/_bag.py", "def pack(): ..."), Module("dfs/user.py", source)]
-    check_private_names(modules, set())
-    with pytest.raises(pytest.fail.Exception, match="exceptions are gone"):
-        check_private_names(modules, {"dfs/user.py _shut"})
+    check_private_names(modules)
 
 
 def test_a_new_part_of_master_needs_a_layer():

@@ -15,7 +15,7 @@ from chunkserver.disk.deferred_size import End
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import block_count
 from chunkserver.disk.replica import Replica
-from chunkserver.disk.store import _FEW_BLOCKS, Store
+from chunkserver.disk.store import FEW_BLOCKS, Store
 
 
 def fits_one_trip(entry: ReplicaEntry, parts: Sequence[Part]) -> bool:
@@ -23,7 +23,7 @@ def fits_one_trip(entry: ReplicaEntry, parts: Sequence[Part]) -> bool:
     if replica is None or replica.pins or not entry.directory.lane.joins_syncs_to_writes():
         return False
     new_blocks = sum(block_count(len(part.data)) for part in parts)
-    is_small = replica.changed_blocks + new_blocks <= _FEW_BLOCKS
+    is_small = replica.changed_blocks + new_blocks <= FEW_BLOCKS
     return is_small and not replica.must_announce(*changes.span(parts))
 
 

@@ -55,7 +55,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
+FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
 _IDLE_MIN_S = 0.1  # between two looks for work, if `rest_after_s` is shorter
 ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
@@ -92,7 +92,7 @@ class Store(ReplicaIndex):
         """Lock the directories and read their replicas. Raises Failure CONFIG, DISK."""
         await self.load(self.directories, if_empty=self._accepts_empty)
         self.must_be_usable()
-        log.info("%s: %d replicas found", self._env.name, len(self._index))
+        log.info("%s: %d replicas found", self._env.name, len(self.index))
 
     def must_be_usable(self) -> None:
         """Raise Failure DISK if all disks have failed."""
@@ -130,15 +130,15 @@ class Store(ReplicaIndex):
         )
         if header.handle in directory.old:
             _distrust(new)
-        old = self._index.get(header.handle)
+        old = self.index.get(header.handle)
         if old is not None:
             name, paths = self._env.name, (old.directory.path, directory.path)
             log.error("%s: replica %x stands in both %s and %s", name, header.handle, *paths)
-            if self._choose(old, new) is old:
+            if self.choose_better(old, new) is old:
                 return
             self._give_up(old)
         directory.replicas += 1
-        self._index[header.handle] = new
+        self.index[header.handle] = new
         if header.intent:
             self._uses(header.handle)
 
@@ -148,7 +148,7 @@ class Store(ReplicaIndex):
             async with trio.open_nursery() as nursery:
                 for directory in self.directories:
                     nursery.start_soon(self._stop_disk, directory)
-        self._open.close_all()
+        self.open_replicas.close_all()
 
     async def _stop_disk(self, directory: DataDir) -> None:
         while (handle := self._longest_in_use(directory)) is not None:
@@ -163,7 +163,7 @@ class Store(ReplicaIndex):
         self._rivals = {h: e for h, e in self._rivals.items() if e.directory is not directory}
         for entry in self.on(directory, 0):
             async with self.turns.enter(entry.handle):
-                if rival := self._take_rival(entry):
+                if rival := self.take_rival(entry):
                     self._list_again(rival, in_place_of=entry)
                 elif entry.replica is None:
                     _distrust(entry)
@@ -177,7 +177,7 @@ class Store(ReplicaIndex):
 
     @property
     def open_count(self) -> int:
-        return len(self._open)
+        return len(self.open_replicas)
 
     @property
     def in_use_count(self) -> int:
@@ -229,7 +229,7 @@ class Store(ReplicaIndex):
     ) -> T:
         """Run the work on the opened replica, in the lane of its disk."""
         replica = entry.replica or await self._opened(entry)
-        self._open.touch(entry.handle)
+        self.open_replicas.touch(entry.handle)
         try:
             return await entry.directory.run(partial(work, replica), waits=waits)
         except Failure as error:
@@ -242,7 +242,7 @@ class Store(ReplicaIndex):
 
         The replica must be open, and nobody may have its turn.
         """
-        self._open.touch(entry.handle)
+        self.open_replicas.touch(entry.handle)
         try:
             return work(replica)
         except OSError as error:
@@ -270,7 +270,7 @@ class Store(ReplicaIndex):
             async with self._read_order.after_preceding(entry, offset, length_bytes):
                 await entry.directory.run(work, waits=True)
         finally:
-            self._open.unpin(entry, replica)
+            self.open_replicas.unpin(entry, replica)
         return True
 
     async def change(
@@ -397,7 +397,7 @@ class Store(ReplicaIndex):
         handle, version, generation = replica.handle, replica.version, replica.generation
         entry = ReplicaEntry(handle, directory, version, generation, 0, replica.state)
         entry.recovered = True
-        self._index[handle] = entry
+        self.index[handle] = entry
         directory.replicas += 1
         self._keep_open(entry, replica)
         self._uses(handle)
@@ -425,12 +425,12 @@ class Store(ReplicaIndex):
         best.must_be_writable()
         best.must_not_be_stuck()
         for placed in (handle, *others):
-            self._placed.put(placed, best)
+            self.placed.put(placed, best)
         return best
 
     def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
-        self._open.close(entry)
+        self.open_replicas.close(entry)
         entry.directory.replicas -= 1
         directory.replicas += 1
         entry.directory, entry.recovered = directory, True
@@ -442,7 +442,7 @@ class Store(ReplicaIndex):
         A replica on a failed disk is only removed from the index. If that disk ever works again,
         the leader does not know the replica.
         """
-        entry = self._index.get(handle)
+        entry = self.index.get(handle)
         if entry is None:
             return
         if entry.directory.health.is_hung:
@@ -450,7 +450,7 @@ class Store(ReplicaIndex):
         if entry.directory.state is not DiskState.WORKS:
             self._give_up(entry)
             return
-        self._open.close(entry)
+        self.open_replicas.close(entry)
         try:
             remove = partial(entry.directory.remove, handle)
             await entry.directory.lane.run(remove, waits=True)
@@ -464,19 +464,19 @@ class Store(ReplicaIndex):
 
     async def delete_together(self, handles: Iterable[int]) -> None:
         """Delete up to `TOGETHER` replicas. Those that need more care are left to `delete`."""
-        found = [self._index[h] for h in handles if h in self._index and h not in self._spares]
+        found = [self.index[h] for h in handles if h in self.index and h not in self.spares]
         entries = [entry for entry in found if entry.directory.state is DiskState.WORKS]
         for entry in entries:
-            self._open.close(entry)
+            self.open_replicas.close(entry)
         await together(entries, ReplicaEntry.remove, lambda entry, _: self._give_up(entry))
 
     async def delete_spares(self) -> None:
         """Delete older replicas on disks that were away, if there are SETTLED ones on others."""
-        for handle, disks in list(self._spares.items()):
+        for handle, disks in list(self.spares.items()):
             if self.turns.busy(handle) or any(disk.health.is_stuck for disk in disks):
                 continue
             async with self.turns.enter(handle):
-                entry = self._index.get(handle)
+                entry = self.index.get(handle)
                 if entry is None or self.damage.blocks(handle) or not entry.directory.vouched:
                     continue
                 if entry.state is ReplicaState.SETTLED:
@@ -484,7 +484,7 @@ class Store(ReplicaIndex):
 
     async def _delete_spares(self, entry: ReplicaEntry) -> None:
         self._rivals.pop(entry.handle, None)
-        for directory in self._spares.pop(entry.handle, ()):
+        for directory in self.spares.pop(entry.handle, ()):
             if directory is entry.directory:
                 continue  # the replica was created again on that disk
             if directory.health.is_hung:
@@ -496,16 +496,16 @@ class Store(ReplicaIndex):
                 text = "%s: an older replica of %x stays: %s"
                 log.warning(text, self._env.name, entry.handle, error.message)
                 if directory.writable:  # its next epoch must still list the file as old
-                    self._spares.setdefault(entry.handle, []).append(directory)
+                    self.spares.setdefault(entry.handle, []).append(directory)
 
     def _unlist(self, entry: ReplicaEntry) -> None:
         entry.directory.replicas -= 1
-        del self._index[entry.handle]
+        del self.index[entry.handle]
         self._in_use.pop(entry.handle, None)
 
     async def lose(self, entry: ReplicaEntry, why: str) -> None:
         """Put a bad replica's file into quarantine, and let the leader replace the replica."""
-        self._open.close(entry)
+        self.open_replicas.close(entry)
         work = partial(entry.directory.set_aside, entry.handle, why)
         await entry.directory.run(work, waits=True)
         self._unlist(entry)
@@ -520,7 +520,7 @@ class Store(ReplicaIndex):
         if entry.directory in working or not working:
             return False
         if entry.directory.health.is_hung:
-            self._spares.setdefault(entry.handle, []).append(entry.directory)
+            self.spares.setdefault(entry.handle, []).append(entry.directory)
             self._left.setdefault(entry.directory, []).append(entry)
         entry.directory.is_behind = True  # the new replica may have the same version
         self._give_up(entry)
@@ -534,21 +534,21 @@ class Store(ReplicaIndex):
         for entry in self._left.pop(directory, ()):
             handle = entry.handle
             async with self.turns.enter(handle):
-                copy = self._index.get(handle)
+                copy = self.index.get(handle)
                 if copy and (copy.state, copy.version) == (ReplicaState.JOINING, entry.version):
                     self._list_again(entry, in_place_of=copy)
 
     def _list_again(self, entry: ReplicaEntry, *, in_place_of: ReplicaEntry) -> None:
-        spares = self._spares.get(entry.handle, [])
+        spares = self.spares.get(entry.handle, [])
         if entry.directory in spares:
             spares[spares.index(entry.directory)] = in_place_of.directory
             self._give_up(in_place_of)
-            self._index[entry.handle] = entry
+            self.index[entry.handle] = entry
             entry.directory.replicas += 1
             self._uses(entry.handle)
 
     def _give_up(self, entry: ReplicaEntry) -> None:
-        self._open.close(entry)
+        self.open_replicas.close(entry)
         self._unlist(entry)
         self.damage.gone(entry.handle)
 
@@ -556,11 +556,11 @@ class Store(ReplicaIndex):
         """Unlist a replica whose file has vanished. Returns the error that says so."""
         text = "%s: the file of replica %x has vanished from %s"
         log.error(text, self._env.name, entry.handle, entry.directory.path)
-        self._open.close(entry)
+        self.open_replicas.close(entry)
         self._unlist(entry)
         self.damage.lost(entry.handle, entry.version)
-        text = f"{self._address}: the file of replica {entry.handle:x} has vanished"
-        return Failure(Code.CORRUPT, text, detail=self._address)
+        text = f"{self.address}: the file of replica {entry.handle:x} has vanished"
+        return Failure(Code.CORRUPT, text, detail=self.address)
 
     # -- syncing
 
@@ -590,7 +590,7 @@ class Store(ReplicaIndex):
                 await self._rest(handle)
 
     def _longest_in_use(self, directory: DataDir) -> int | None:
-        return next((h for h in self._in_use if self._index[h].directory is directory), None)
+        return next((h for h in self._in_use if self.index[h].directory is directory), None)
 
     async def _index_replicas(self, directory: DataDir) -> None:
         while True:
@@ -620,22 +620,22 @@ class Store(ReplicaIndex):
             return
         entry, replica, number = await self._begin_sync(handle, clean=clean)
         if not number and entry.directory.has_durable_name(handle):
-            self._open.unpin(entry, replica)
+            self.open_replicas.unpin(entry, replica)
             return
-        is_small = replica.syncing_blocks <= _FEW_BLOCKS
+        is_small = replica.syncing_blocks <= FEW_BLOCKS
         try:
             work = partial(changes.datasync, entry.directory, handle, replica, number)
             took_s = await entry.directory.sync(work, is_small=is_small)
             # The kernel reports a failure to only one sync, so check the disk's state, too.
             entry.directory.must_be_writable()
         finally:
-            self._open.unpin(entry, replica)
+            self.open_replicas.unpin(entry, replica)
         self.meter.syncs[entry.directory.path].observe(took_s)
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
 
     def _is_durable(self, handle: int) -> bool:
-        entry = self._index.get(handle)
+        entry = self.index.get(handle)
         if entry is None or entry.replica is None or entry.replica.dirty or self.turns.busy(handle):
             return False
         return entry.directory.writable and entry.directory.has_durable_name(handle)
@@ -643,7 +643,7 @@ class Store(ReplicaIndex):
     def sync_at_once(self, entry: ReplicaEntry, *, is_alone: bool) -> bool:
         """Like `sync`, while nobody has the turn. False if that might take long."""
         replica, directory = entry.replica, entry.directory
-        if replica is None or replica.pins or replica.changed_blocks > _FEW_BLOCKS:
+        if replica is None or replica.pins or replica.changed_blocks > FEW_BLOCKS:
             return False
         is_fast = directory.lane.syncs_fast(is_alone=is_alone)
         if not (is_fast and directory.has_durable_name(entry.handle)):
@@ -679,7 +679,7 @@ class Store(ReplicaIndex):
 
     async def rest_after_sync(self, replica: Replica, number: int) -> None:
         """End a sync that the caller has done. The replica is at rest, unless it was written."""
-        entry = self._index.get(replica.handle)
+        entry = self.index.get(replica.handle)
         if entry is not None:
             if replica.intent:
                 await self._end_sync(entry, replica, number, clean=True)
@@ -707,7 +707,7 @@ class Store(ReplicaIndex):
             return replica
 
         with self.turns.enter_idle(handles) as idle:
-            entries = [self._index[handle] for handle in idle if handle in self._index]
+            entries = [self.index[handle] for handle in idle if handle in self.index]
             closed = [one for one in entries if one.replica is None and one.directory.writable]
             await together(closed, open_one, self._has_opened)
 
@@ -726,8 +726,8 @@ class Store(ReplicaIndex):
             raise self._named(error) from None
         self._has_opened(entry, replica)
         if entry.contradicts_index:  # the caller has checked its request against the index
-            text = f"{self._address}: the file of replica {entry.handle:x} was changed from outside"
-            raise Failure(Code.STALE_VERSION, text, detail=self._address)
+            text = f"{self.address}: the file of replica {entry.handle:x} was changed from outside"
+            raise Failure(Code.STALE_VERSION, text, detail=self.address)
         return replica
 
     def _has_opened(self, entry: ReplicaEntry, replica: Replica) -> None:
@@ -747,7 +747,7 @@ class Store(ReplicaIndex):
         entry.replica = replica
         replica.attach_index(entry.directory.index)
         self._note(entry, replica)
-        self._open.add(entry, limit=self._limits.max_open_replicas)
+        self.open_replicas.add(entry, limit=self._limits.max_open_replicas)
 
     def _note(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.version, entry.generation = replica.version, replica.generation
@@ -758,8 +758,8 @@ class Store(ReplicaIndex):
         if replica.broken:
             entry.recovered = False
             entry.state = max(entry.state, ReplicaState.UNSETTLED)
-            self.may_differ(entry, self._address)
-            self._open.close(entry)
+            self.may_differ(entry, self.address)
+            self.open_replicas.close(entry)
 
     def may_differ(self, entry: ReplicaEntry, address: str) -> None:
         """A change was applied on only one of two servers: here, or at `address`.
@@ -789,7 +789,7 @@ class Store(ReplicaIndex):
 
     def _named(self, error: Failure) -> Failure:
         self.meter.damaged_reads += error.code is Code.CORRUPT
-        detail = error.detail or self._address
+        detail = error.detail or self.address
         return Failure(error.code, error.message, errno=error.errno, detail=detail)
 
 

@@ -100,7 +100,7 @@ class PackReader:
         """Return the recipe of a chunk."""
 
         async def load() -> tuple[Recipe, int]:
-            found = Recipe.decode((await self._items([at]))[at].decode())
+            found = Recipe.decode((await self.read_items([at]))[at].decode())
             return found, memory_bytes(found)
 
         recipe = await self.cache.load(("recipe", at), load)
@@ -124,7 +124,7 @@ class PackReader:
         parts, skipped = recipe.covering(start, stop)
         keys = [(part.pack, part.item) for part in parts]
         segments = {key: found for key in keys if (found := self.cache.get(("segment", key)))}
-        items = await self._items(key for key in keys if key not in segments)
+        items = await self.read_items(key for key in keys if key not in segments)
 
         def work() -> memoryview:
             blocks = _assemble(recipe, start, stop, parts, skipped, segments, items)
@@ -138,7 +138,7 @@ class PackReader:
             self.cache.put(("segment", key), bytes(segments[key]), len(segments[key]))
         return data[offset - start : end - start]
 
-    async def _items(self, keys: Iterable[Key], gap_bytes: int = GAP_BYTES) -> dict[Key, Item]:
+    async def read_items(self, keys: Iterable[Key], gap_bytes: int = GAP_BYTES) -> dict[Key, Item]:
         """Return these items, and those between them that were fetched along."""
         found, missing = dict[Key, Item](), dict[int, dict[int, None]]()
         for key in keys:

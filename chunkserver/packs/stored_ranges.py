@@ -128,7 +128,7 @@ class StoredReader(PackReader):
         recipe = await self.recipe(read.handle, read.recipe)
         wanted = _Range(recipe, read, takes_digests)
         if wanted.keys:
-            items |= await self._items(key for key in wanted.keys if key not in items)
+            items |= await self.read_items(key for key in wanted.keys if key not in items)
             return wanted.stored(items)
         data = await self.read(recipe, read.offset, read.length_bytes)
         about = RangeData(read.offset, len(data), piece_checksums(data, read.offset))
@@ -149,12 +149,12 @@ class StoredReader(PackReader):
         }
         unknown = [read.recipe for read in reads if read.recipe and read.recipe not in recipes]
         gap_bytes = GAP_BYTES + 2 * sum(read.length_bytes for read in reads) // len(reads)
-        items = await self._items(unknown, gap_bytes)
+        items = await self.read_items(unknown, gap_bytes)
         for key in unknown:
             recipes[key] = self._keep_recipe(key, items[key])
         ranges = (_Range(recipes[read.recipe], read, takes_digests) for read in reads)
         keys = [key for one in ranges for key in one.keys]
-        return items | await self._items(key for key in keys if key not in items)
+        return items | await self.read_items(key for key in keys if key not in items)
 
     def _keep_recipe(self, key: Key, item: Item) -> Recipe:
         recipe = Recipe.decode(item.decode())

@@ -34,7 +34,7 @@ from dfs._rewind.summary import (
 from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.files.trees import Progress
-from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
+from dfs.messages.audit import DEVICE_MARK, REWIND_MARK
 from dfs.messages.common import Credentials
 from dfs.messages.snapshots import BEFORE_REWIND, CreateSnapshot, Creating, Snapshot
 from dfs.namespace._rewinding import can_list
@@ -162,8 +162,8 @@ class Rewind:
     def _origin(self) -> origin.Origin:
         """The steps of a rewind are marked in the audit trail."""
         own = origin.current() or origin.Origin("", notes_reads=False, uid=self._files.caller.uid)
-        address, mark, device = own.address.partition(_DEVICE_MARK)
-        return replace(own, address=address + _REWIND_MARK + mark + device)
+        address, mark, device = own.address.partition(DEVICE_MARK)
+        return replace(own, address=address + REWIND_MARK + mark + device)
 
     # -- planning
 

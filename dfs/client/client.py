@@ -235,7 +235,7 @@ class Client(Files):
         if known is None:
             return None
         self.shared.meter.row_hits += 1
-        known, file = self.access_times.shown(known), self._files.get(inode)
+        known, file = self.access_times.shown(known), self.file_states.get(inode)
         return known if file is None else file.shown(known)
 
     def known_row(self, inode: int) -> Attributes | None:
@@ -261,7 +261,7 @@ class Client(Files):
 
         Raises Failure CORRUPT.
         """
-        row = None if inode in self._files else self.shared.leases.held.inode(inode)
+        row = None if inode in self.file_states else self.shared.leases.held.inode(inode)
         if row is None or not stat.S_ISREG(row.mode) or row.size_bytes > CONTENTS_MAX_BYTES:
             return None
         is_wanted = version in (None, row.data_version)
@@ -279,10 +279,10 @@ class Client(Files):
         cached = self.shared.leases.attributes_at(parent, name)
         if cached is not None:
             self.shared.meter.row_hits += 1
-            return self._shown(cached)
+            return self.shown(cached)
         if self.shared.kernel_caches and (inode := self.known_name(parent, name)):
             await self.shared.rows.own_if_expected(inode)
-        return self._shown(await self.shared.rows.look_up(parent, name))
+        return self.shown(await self.shared.rows.look_up(parent, name))
 
     async def attributes(self, inode: int) -> Attributes:
         """The inode's attributes, with this client's unflushed size and times. ENOENT."""
@@ -291,7 +291,7 @@ class Client(Files):
             return cached
         if self.shared.kernel_caches:
             await self.shared.rows.own_if_expected(inode)
-        return self._shown(await self.shared.rows.attributes(inode))
+        return self.shown(await self.shared.rows.attributes(inode))
 
     def entered(self, parent: int, name: bytes) -> None:
         """A program is about to ask for what is in that directory."""
@@ -300,11 +300,11 @@ class Client(Files):
     async def read_directory(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
         """Entries after the cookie (0: from the start), at most `limit`."""
         page = await self.shared.listings.page(inode, after_cookie, limit)
-        if not self._files:
+        if not self.file_states:
             return page
         entries = tuple(
-            DirectoryEntry(entry.name, entry.cookie, self._shown(entry.attributes))
-            if entry.attributes.inode in self._files
+            DirectoryEntry(entry.name, entry.cookie, self.shown(entry.attributes))
+            if entry.attributes.inode in self.file_states
             else entry
             for entry in page.entries
         )
@@ -328,8 +328,8 @@ class Client(Files):
 
         found, ends = await by_halves(limit, ask)
         self.shared.listings.note_shown(inode, ALL_LISTED)
-        if self._files:
-            found = [entry._replace(attributes=self._shown(entry.attributes)) for entry in found]
+        if self.file_states:
+            found = [entry._replace(attributes=self.shown(entry.attributes)) for entry in found]
         return found, ends
 
     async def read_link(self, inode: int) -> bytes:
@@ -356,7 +356,7 @@ class Client(Files):
 
     def trust_s(self, inode: int) -> float:
         """For how long a cache may keep the inode's attributes; 0 for not at all."""
-        file, leases = self._files.get(inode), self.shared.leases
+        file, leases = self.file_states.get(inode), self.shared.leases
         is_clean = file is None or file.is_clean
         return leases.left_s() if is_clean and leases.held.knows_row(inode) else 0.0
 
@@ -367,7 +367,7 @@ class Client(Files):
 
     def trust_entry_s(self, directory: int, name: bytes, inode: int) -> tuple[float, float]:
         """Both: for the name, and for the inode to which it leads."""
-        file, leases = self._files.get(inode), self.shared.leases
+        file, leases = self.file_states.get(inode), self.shared.leases
         left_s, knows_name = leases.left_s(), leases.held.find_name(directory, name) is not None
         knows_inode = leases.held.knows_row(inode) and (file is None or file.is_clean)
         return left_s if knows_name else 0.0, left_s if knows_inode else 0.0
@@ -381,7 +381,9 @@ class Client(Files):
         quota = (await self.attributes(inode)).quota if inode else 0
         if quota:  # data written here counts as used, but a silent server must not stop this call
             with self.shared.env.clock.move_on_after(SILENCE_S):
-                await self.commit_inodes([i for i, f in self._files.items() if f.quota == quota])
+                await self.commit_inodes(
+                    [i for i, f in self.file_states.items() if f.quota == quota]
+                )
             return await self.shared.leader.call(StatFs(inode), FsInfo)
         known, until_s = self._space
         if inode and known is not None and self.shared.env.clock.monotonic() < until_s:
@@ -440,7 +442,7 @@ class Client(Files):
             if type(operation) is Rename and failure.errno == errno.EXDEV:
                 return await self._rename_across(operation, failure, session)
             raise
-        return self._shown(self._newest(answer)) if isinstance(answer, Attributes) else answer
+        return self.shown(self._newest(answer)) if isinstance(answer, Attributes) else answer
 
     async def repeat(self, operation: Operation, how: Repeated) -> Attributes | Done:
         """Carry out here what an earlier session has answered. Raises Failure.
@@ -499,7 +501,7 @@ class Client(Files):
             case (
                 Unlink(parent=parent, name=name) | Rename(new_parent=parent, new_name=name, flags=0)
             ):
-                file = self._files.get(await self._inode_at(parent, name))
+                file = self.file_states.get(await self._inode_at(parent, name))
                 if file is not None and not file.is_clean:
                     with ignoring(Code.ERRNO):  # the operation itself says what is wrong
                         return file if (await self.lookup(parent, name)).nlink == 1 else None
@@ -519,14 +521,14 @@ class Client(Files):
             inode = await self._inode_at(operation.parent, operation.name)
             if inode:
                 replaced = await self._inode_at(operation.new_parent, operation.new_name)
-        file = self._files.get(inode)
+        file = self.file_states.get(inode)
         with file.until_refused() if file else nullcontext():
             if replaced not in (0, inode):
-                await self._sync_before_replacing(inode)
+                await self.sync_before_replacing(inode)
             elif file:
                 await file.flush()
         if isinstance(operation, MakeLink) and operation.first:
-            known = self._history_of(inode)
+            known = self.history_of(inode)
             if known is not None:
                 known.errors.raise_unreported()
 
@@ -548,7 +550,7 @@ class Client(Files):
         await self.shared.commit()
         if inode and (mount := self.shared.recovery) and mount.waiting:
             await mount.until_named(inode)
-        if inode and inode not in self._files and (history := self._history_of(inode)):
+        if inode and inode not in self.file_states and (history := self.history_of(inode)):
             history.errors.raise_unreported()
 
     def begin_steps(self) -> Steps:
@@ -569,17 +571,17 @@ class Client(Files):
             return answer
         await self.shared.sizes.announce(answer.inode, answer.size_bytes, truncated=True)
         with suppress(Failure):  # others may have changed it meanwhile, and announced that here
-            return self._shown(await self.shared.rows.attributes(answer.inode))
+            return self.shown(await self.shared.rows.attributes(answer.inode))
         return answer
 
     async def _set_attributes(
         self, operation: SetAttributes, session: ClientSession | None
     ) -> Attributes:
         read_only.check_inode(operation.inode)
-        file = self._files.get(operation.inode)
+        file = self.file_states.get(operation.inode)
         if file is not None:
             changed = await file.lasting(FileState.set_attributes, operation)
-            return await self._answer(self._shown(changed))
+            return await self._answer(self.shown(changed))
         if operation.size_bytes is None:
             done = await self._perform_here(operation, session)
             if isinstance(done, Attributes):
@@ -590,7 +592,7 @@ class Client(Files):
             locations = ChunkLocations(self.shared, answer.inode, answer.size_bytes)
             writer = ChunkWriter(self.shared, locations)
             await writer.finish_truncate(answer.size_bytes)
-        return self._shown(self._newest(answer))
+        return self.shown(self._newest(answer))
 
     # -- files
 
@@ -603,7 +605,7 @@ class Client(Files):
             read_only.check_inode(inode)
             if self.shared.sessions.serves_until_ns:  # EROFS, unless the mirror is promoted by now
                 await self.shared.rows.fetch((Wanted(inode, own=True),))
-            await self._until_few_leave()
+            await self.until_few_leave()
         row = self.shared.leases.attributes(inode) or await self.shared.rows.attributes(inode)
         if (mount := self.shared.recovery) and mount.waiting:
             await mount.until_whole(inode)
@@ -619,7 +621,7 @@ class Client(Files):
         if write and self.locking.admit:
             with self._closing_after_failure(session, inode):
                 self.locking.admit(caller)
-        return self._opened(row, caller, write=write)
+        return self.open_with_row(row, caller, write=write)
 
     @contextmanager
     def _closing_after_failure(self, session: ClientSession, inode: int) -> Iterator[None]:
@@ -636,7 +638,7 @@ class Client(Files):
         An inode that is found need not be a regular file; see `OpenFile.attributes`.
         """
         read_only.check_inode(operation.parent)
-        await self._until_few_leave()
+        await self.until_few_leave()
         create, mount = self._create_file, self.shared.recovery
         return await (mount.carry_out(create, operation) if mount else create(operation, None))
 
@@ -660,8 +662,8 @@ class Client(Files):
             row = self._newest(answer)
         created = operation.exclusive and row is answer
         created &= not self.shared.sync  # others may have written to it before it was committed
-        file = self._opened(row, operation.caller, write=True, created=created)
-        self._files[row.inode].place = operation.parent, operation.name
+        file = self.open_with_row(row, operation.caller, write=True, created=created)
+        self.file_states[row.inode].place = operation.parent, operation.name
         return file
 
     # -- what the command line shows

@@ -61,7 +61,7 @@ class Files:
         nursery: trio.Nursery,
         description: str,
     ) -> None:
-        self._files: dict[int, FileState] = {}
+        self.file_states: dict[int, FileState] = {}
         self._remembered: OrderedDict[int, History] = OrderedDict()
         self._leaving: dict[int, History] = {}  # files that are synced before they are evicted
         self._leaving_slots = trio.CapacityLimiter(config.limits.max_in_flight)
@@ -72,22 +72,22 @@ class Files:
         self.gives_up = False  # the client ends without writing out what is left
         self.loss_level = logging.ERROR  # lower for a client whose unfinished work is done again
         self.shared = Shared(env, config, endpoint, nursery, description, self)
-        self.shared._handlers[FindWriters] = self._find_writers
+        self.shared.handlers[FindWriters] = self._find_writers
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
-        self.use = FileUse(self.shared, self._files)
-        self.prefetcher = Prefetcher(self.shared, self._files)
+        self.use = FileUse(self.shared, self.file_states)
+        self.prefetcher = Prefetcher(self.shared, self.file_states)
 
     @property
     def open_count(self) -> int:
         """How many inodes are open."""
-        return len(self._files)
+        return len(self.file_states)
 
     def is_open(self, inode: int) -> bool:
         """Whether any handle of the inode is open here."""
-        return inode in self._files
+        return inode in self.file_states
 
     def open_inodes(self) -> list[int]:
-        return list(self._files)
+        return list(self.file_states)
 
     def writers_of(self, inode: int) -> list[int]:
         """The uids of those who have the file open for writing."""
@@ -95,7 +95,7 @@ class Files:
 
     def users_of(self, inode: int, *, only_writers: bool = False) -> list[int]:
         """The uids of those who have the file open, also as a credential maps them."""
-        file, rights = self._files.get(inode), self.shared.leases.rights
+        file, rights = self.file_states.get(inode), self.shared.leases.rights
         handles = file.open_handles if file else ()
         callers = [handle.caller for handle in handles if handle.writes or not only_writers]
         mapped = (
@@ -104,24 +104,26 @@ class Files:
         return [caller.uid for caller in (*callers, *mapped)]
 
     def _find_writers(self, request: Request) -> Writers:
-        opened = (self._files[inode] for inode in request.message.inodes if inode in self._files)
+        opened = (
+            self.file_states[inode] for inode in request.message.inodes if inode in self.file_states
+        )
         if request.message.with_readers:
             return Writers({file.inode: "" for file in opened if file.handles})
         return Writers({file.inode: "" for file in opened if self.writers_of(file.inode)})
 
-    def _shown(self, row: Attributes) -> Attributes:
+    def shown(self, row: Attributes) -> Attributes:
         """Return an inode as programs here see it, with what its row does not have yet."""
-        file = self._files.get(row.inode)
+        file = self.file_states.get(row.inode)
         if file is None:
             return self.access_times.shown(row)
         return file.shown(self.access_times.shown(self.shared.leases.attributes(row.inode) or row))
 
     # -- from opening to eviction
 
-    def _opened(
+    def open_with_row(
         self, row: Attributes, caller: Credentials, *, write: bool, created: bool = False
     ) -> OpenFile:
-        file = self._files.get(row.inode)
+        file = self.file_states.get(row.inode)
         if file is None:
             leaving = self._leaving.get(row.inode)
             history = self._remembered.pop(row.inode, None) or leaving or History()
@@ -129,7 +131,7 @@ class Files:
             if created:
                 history.version, history.others_synced = row.data_version, True
             file = FileState(self.shared, row, history, self._released, created=created)
-            self._files[row.inode] = file
+            self.file_states[row.inode] = file
             file.first_read = FirstRead(self.prefetcher, row.inode)
         if write and file.first_read:
             file.first_read.opened_for_writing()
@@ -137,15 +139,15 @@ class Files:
         file.handles += 1
         if not created:
             self.use.opened(row.inode, is_first=file.handles == 1)
-        shown = row if created else self._shown(row)  # a new file has nothing beside its row
+        shown = row if created else self.shown(row)  # a new file has nothing beside its row
         kind = SnapshotFile if is_history(row.inode) else OpenFile
         return kind(file, shown, caller, unchanged=unchanged, write=write)
 
     def _released(self, file: FileState) -> None:
         """The last handle is closed and everything written."""
-        if self._files.get(file.inode) is not file:
+        if self.file_states.get(file.inode) is not file:
             return
-        del self._files[file.inode]
+        del self.file_states[file.inode]
         self.use.closed(file.inode)
         if not self.shared.leases.knows(file.inode):  # changes will go unreported
             file.history.version = None
@@ -178,7 +180,7 @@ class Files:
                 del self._leaving[inode]
                 self._evict(inode, history)
 
-    async def _until_few_leave(self) -> None:
+    async def until_few_leave(self) -> None:
         """Wait if files are written faster than they can be synced, or there would be ever more."""
         if len(self._leaving) > self.shared.limits.max_in_flight:
             async with self._leaving_slots:
@@ -186,16 +188,16 @@ class Files:
 
     def _evict(self, inode: int, history: History) -> None:
         """Evict a file, but keep its unreported errors: `sync_all` reports them."""
-        if inode not in self._files and inode not in self._remembered:
+        if inode not in self.file_states and inode not in self._remembered:
             self._unlist(inode, history)
             if history.unsynced and history.closed_at is not None:
                 self.shared.note_lost()  # its last sync has failed
         if history.errors.reported < history.errors.losses:
             self._evicted.errors.add(history.errors.newest())
 
-    def _history_of(self, inode: int) -> History | None:
+    def history_of(self, inode: int) -> History | None:
         """Return what is known of a file that is open here, or was."""
-        file = self._files.get(inode)
+        file = self.file_states.get(inode)
         return self._remembered.get(inode) if file is None else file.history
 
     def lose_files(self, changed: Collection[int]) -> None:
@@ -206,10 +208,10 @@ class Files:
         if self.shared.sessions.current.journal is not None:
             self._renew_files()
             return
-        lost = dict(self._files)
+        lost = dict(self.file_states)
         if changed or not all(file.is_clean for file in lost.values()):
             self.shared.note_lost()
-        self._files.clear()  # others have a live view of it
+        self.file_states.clear()  # others have a live view of it
         for inode, file in lost.items():
             text = f"inode {inode}: the session has expired, the file must be opened again"
             file.lose(Failure(Code.NO_SESSION, text, errno=errno.ESTALE))
@@ -241,23 +243,23 @@ class Files:
 
     def pending_times(self) -> list[Change]:
         """The mtimes that uncommitted writes have given their files."""
-        return [change for file in self._files.values() if (change := file.pending_times())]
+        return [change for file in self.file_states.values() if (change := file.pending_times())]
 
     def _renew_files(self) -> None:
-        for inode, file in list(self._files.items()):
+        for inode, file in list(self.file_states.items()):
             if successor := file.renew():
-                self._files[inode] = successor
+                self.file_states[inode] = successor
             else:
                 self._forget_lost(file)
 
     def _forget_lost(self, file: FileState) -> None:
-        del self._files[file.inode]
+        del self.file_states[file.inode]
         self.use.closed(file.inode)
         self._remember(file)
 
     def break_file(self, inode: int, failure: Failure) -> None:
         """Have the file's handles fail from now on. It can be opened again."""
-        if (file := self._files.get(inode)) is not None:
+        if (file := self.file_states.get(inode)) is not None:
             file.lose(failure)
             self._forget_lost(file)
             for _ in range(file.handles):
@@ -266,8 +268,8 @@ class Files:
     def expected_versions(self) -> dict[int, int]:
         """The versions that the files which are open for writing have, as far as is known here."""
         found = {}
-        for inode in filter(self.writers_of, self._files):
-            row, history = self.shared.leases.held.inode(inode), self._files[inode].history
+        for inode in filter(self.writers_of, self.file_states):
+            row, history = self.shared.leases.held.inode(inode), self.file_states[inode].history
             known = history.lapsed_version, row.data_version if row else history.version
             if versions := [version for version in known if version is not None]:
                 found[inode] = versions[0]
@@ -275,12 +277,12 @@ class Files:
 
     def expect_version(self, inode: int, version: int) -> None:
         """An open file has this version after a replay, unless others have changed it."""
-        history = self._files[inode].history
+        history = self.file_states[inode].history
         history.version, history.lapsed_version = None, version
 
     def note_error(self, inode: int, failure: Failure) -> None:
         """Have the inode's next sync fail."""
-        history = self._history_of(inode) or self._remembered.setdefault(inode, History())
+        history = self.history_of(inode) or self._remembered.setdefault(inode, History())
         history.errors.add(failure)
 
     # -- for the leases
@@ -288,8 +290,8 @@ class Files:
     async def commit_inodes(self, inodes: Collection[int]) -> None:
         """Return when all changes of these inodes made here are committed, or lost."""
         for inode in inodes:
-            if inode in self._files:
-                await self._files[inode].flush()
+            if inode in self.file_states:
+                await self.file_states[inode].flush()
         self.shared.sessions.commits.send_now()
         for inode in inodes:
             await self.shared.sizes.until_announced(inode)
@@ -301,7 +303,7 @@ class Files:
 
         A deferred size stays so: committing it would slow down the file's next fsync.
         """
-        written = [inode for inode, file in self._files.items() if file.needs_flush]
+        written = [inode for inode, file in self.file_states.items() if file.needs_flush]
         if written or self.shared.sessions.commits.uncommitted:
             self.send_inodes(written)
             await self.commit_inodes(written)
@@ -309,24 +311,24 @@ class Files:
 
     def clean_version(self, inode: int) -> int | None:
         """The `data_version` of an open file, if it is known to have no bytes beyond its end."""
-        file = self._files.get(inode)
+        file = self.file_states.get(inode)
         return None if file is None else file.clean_version()
 
     async def current_size(self, inode: int) -> int:
         """A file's size, with what was written here. Raises Failure."""
-        return self._shown(await self.shared.rows.attributes(inode)).size_bytes
+        return self.shown(await self.shared.rows.attributes(inode)).size_bytes
 
     def send_inodes(self, inodes: Collection[int]) -> None:
         """Send all changes of these inodes now, and do not wait."""
         for inode in inodes:
-            if inode in self._files:
-                self._files[inode].send_all()
+            if inode in self.file_states:
+                self.file_states[inode].send_all()
         self.shared.write_batches.send_now()
         self.shared.sessions.commits.send_now()
 
     def others_may_write(self, inode: int) -> None:
         """Note that other clients may write: one may die before the file's version shows it."""
-        history = self._history_of(inode)
+        history = self.history_of(inode)
         if history is not None:
             if not self.shared.leases.valid():
                 history.note_lapse()
@@ -340,7 +342,7 @@ class Files:
         This goes on if the leader stops waiting: a flush that is cancelled has to be repeated.
         """
         await run_shielded(self.shared.nursery, self._commit_all)
-        files_are_clean = all(file.is_clean for file in self._files.values())
+        files_are_clean = all(file.is_clean for file in self.file_states.values())
         return files_are_clean and not self.shared.sessions.commits.uncommitted
 
     async def _commit_all(self) -> None:
@@ -349,26 +351,26 @@ class Files:
 
     async def _flush_files(self) -> None:
         async with trio.open_nursery() as nursery:
-            for file in list(self._files.values()):
+            for file in list(self.file_states.values()):
                 nursery.start_soon(file.flush)
 
     def invalidate_chunks(self) -> None:
         """All chunks that exist, or are preallocated, are frozen now."""
         self.shared.places.invalidate()
-        for file in self._files.values():
+        for file in self.file_states.values():
             file.invalidate_chunks()
 
     # -- writing out and syncing
 
     def send_all(self) -> None:
         """Send all written data now: a writer waits for buffer space."""
-        for file in list(self._files.values()):
+        for file in list(self.file_states.values()):
             file.send_all()
         self.shared.write_batches.send_now()
 
     async def commit_closed(self, since: float) -> None:
         """Return when all names are committed or lost, and the files closed since that time."""
-        closed_at = ((inode, file.history.closed_at) for inode, file in self._files.items())
+        closed_at = ((inode, file.history.closed_at) for inode, file in self.file_states.items())
         await self.commit_inodes(
             [inode for inode, at in closed_at if at is not None and at >= since]
         )
@@ -377,7 +379,7 @@ class Files:
         """Sync the other files of that size that were closed since then. Whether that succeeded."""
         found = self._unsynced.get(size_bytes, {}) | {
             inode: file.history
-            for inode, file in self._files.items()
+            for inode, file in self.file_states.items()
             if file.known_size_bytes == size_bytes and (file.history.unsynced or not file.is_clean)
         }
         copies = [
@@ -389,7 +391,7 @@ class Files:
 
         async def sync_some() -> None:
             for inode, history, _ in following:
-                file = self._files.get(inode)
+                file = self.file_states.get(inode)
                 await (self._sync_closed(inode, history) if file is None else file.sync_own())
                 if not history.unsynced:
                     self._unlist(inode, history)
@@ -440,7 +442,7 @@ class Files:
         """Like `sync_all`, in one session. Returns the errors by inode, 0 for evicted files."""
         await self.shared.commit()
         failures: dict[int, Failure] = {}
-        pending = [(f.inode, f.history, f.sync_own) for f in self._files.values()]
+        pending = [(f.inode, f.history, f.sync_own) for f in self.file_states.values()]
         pending += [
             (inode, h, partial(self._sync_closed, inode, h))
             for inode, h in (*self._remembered.items(), *self._leaving.items())
@@ -467,12 +469,12 @@ class Files:
         locations = ChunkLocations(self.shared, inode, 0)
         await WriteBack(self.shared, inode, locations, history).sync()
 
-    async def _sync_before_replacing(self, inode: int) -> None:
+    async def sync_before_replacing(self, inode: int) -> None:
         """Make a file durable that is about to replace another one.
 
         Raises Failure when its data is lost: then the other file stays.
         """
-        file, history = self._files.get(inode), self._history_of(inode)
+        file, history = self.file_states.get(inode), self.history_of(inode)
         if file is not None:
             await file.sync_own()
         elif history is not None and history.unsynced:
@@ -526,7 +528,7 @@ class Files:
 
     def unwritten(self) -> str:
         """Say in words what would be lost if this client ended now; "" for nothing."""
-        files = sum(not file.is_clean for file in self._files.values())
+        files = sum(not file.is_clean for file in self.file_states.values())
         changes = self.shared.sessions.commits.uncommitted
         changes += self.shared.recovery.unsaved() if self.shared.recovery else 0
         found = [f"{self.shared.dirty_budget.taken_bytes / (1 << 20):.1f} MiB in {files} files"]
@@ -535,7 +537,7 @@ class Files:
 
     def log_unreported_errors(self) -> None:
         """Log the errors that were not reported to any program."""
-        known = [file.history for file in self._files.values()]
+        known = [file.history for file in self.file_states.values()]
         for history in (*known, *self._remembered.values(), self._evicted):
             errors = history.errors
             if errors.raised < errors.losses and errors.newest().detail != SAVED_ASIDE:

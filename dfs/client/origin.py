@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from dfs.messages.audit import _DEVICE_MARK, LINK_MARK, NOBODY
+from dfs.messages.audit import DEVICE_MARK, LINK_MARK, NOBODY
 from dfs.rpc.codec import Message
 
 M = TypeVar("M", bound=Message)
@@ -54,14 +54,14 @@ def identify(uid: int) -> None:
 def identify_link(share_id: str) -> None:
     """Note through which public link the person has come."""
     if (origin := _current.get()) is not None:
-        address, mark, device = origin.address.partition(_DEVICE_MARK)
+        address, mark, device = origin.address.partition(DEVICE_MARK)
         origin.address = address + LINK_MARK + share_id + mark + device
 
 
-def _identify_device(name: str) -> None:
+def identify_device(name: str) -> None:
     """Note the name of the person's token, which for a sync client is that of its device."""
     if (origin := _current.get()) is not None:
-        origin.address += _DEVICE_MARK + name
+        origin.address += DEVICE_MARK + name
 
 
 def current() -> Origin | None:

@@ -125,7 +125,7 @@ class Shared:
             send=files.send_inodes,
             others_may_write=files.others_may_write,
         )
-        self._handlers = handlers = dict(self.leases.handlers())
+        self.handlers = handlers = dict(self.leases.handlers())
         self.pool = Pool(endpoint, nursery, handlers)
         self.leader = leader = Leader(env, self.pool, config, meter)
         self.sessions = sessions = Sessions(

@@ -62,15 +62,15 @@ class EncryptedTransfers(Transfers):
         ):
             sum, old = await self._receive(step, file, checks), None
             if step.replaces:
-                with closing(self._folder.open(name)) as present:
+                with closing(self.folder.open(name)) as present:
                     old = present.stat()
-            remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
-            return Staged(staged, finish(file, sum, for_local_mode(self._state, remote), old))
+            remote = to_download(step.remote, step.replaces, self.state.synced(step.at.spot))
+            return Staged(staged, finish(file, sum, for_local_mode(self.state, remote), old))
 
     async def _receive(self, step: Download, file: File, checks: File) -> bytes:
         """Decrypt into the file what it lacks, and return its sum."""
         wanted = self._encrypted_api.stored_file(file_of(step, step.remote))
-        read = partial(self._patiently, self._encrypted_api.stored.ranges, "read", wanted)
+        read = partial(self.patiently, self._encrypted_api.stored.ranges, "read", wanted)
         (header,) = await read([(0, HEADER_BYTES)])
         part = _CheckedPart(file, checks, header)
 
@@ -83,12 +83,11 @@ class EncryptedTransfers(Transfers):
         for offset in range(0, step.remote.size_bytes, PIECE_BYTES):
             length = min(PIECE_BYTES, step.remote.size_bytes - offset)
             if not (
-                part.is_resuming
-                and await self._env.run_blocking(partial(part.keep, offset, length))
+                part.is_resuming and await self.env.run_blocking(partial(part.keep, offset, length))
             ):
                 (blocks,) = await read([stored_range(offset, length)])
-                await self._env.run_blocking(partial(take, offset, length, blocks))
-                self._advance(step, offset, length)
+                await self.env.run_blocking(partial(take, offset, length, blocks))
+                self.advance(step, offset, length)
         return part.sum()
 
     # -- uploads
@@ -96,29 +95,29 @@ class EncryptedTransfers(Transfers):
     async def _upload_file(self, step: Upload, file: File) -> str:
         if len(step.at.name) > NAME_MAX_BYTES:
             raise OSError(errno.ENAMETOOLONG, TOO_LONG)
-        begun = [id for id, key in self._uploads.items() if key == upload_key(step)]
+        begun = [id for id, key in self.uploads.items() if key == upload_key(step)]
         for id in (id for id in begun if id in self._encrypted_api.sealed):
             with ignoring(errno.ENOENT):  # only its name was refused
-                return (await self._patiently(self._api.resume_upload, id)).id
+                return (await self.patiently(self.api.resume_upload, id)).id
         size_bytes = stored_size(step.local.size_bytes)
         async with self.staging.kept_file(ciphertext_name(step), size_bytes) as staged:
             sum = await self._sum_if_whole(step, staged) if begun else b""
             if not sum:
                 for id in begun:
-                    await self._patiently(self._give_up, id)
+                    await self.patiently(self.give_up, id)
                 sum = await self._encrypt(step, file, staged)
             if self.restless.needs_copy(step):
                 self.restless.from_copy[step.at] = step
-            id = await self._send(step, staged, None, [Span(0, size_bytes, None)], None)
-            if await self._patiently(self._api.seal, id) != sum:
-                await self._give_up(id)
+            id = await self.send(step, staged, None, [Span(0, size_bytes, None)], None)
+            if await self.patiently(self.api.seal, id) != sum:
+                await self.give_up(id)
                 raise reading.changed()
         self._encrypted_api.sealed[id] = sum
         return id
 
     async def _encrypt(self, step: Upload, file: File, staged: File) -> bytes:
         """Returns the ciphertext's sum. Raises ESTALE unless the file is as scanned (D3)."""
-        encryptor = Encryptor(self._contents, self._env.random.token)
+        encryptor = Encryptor(self._contents, self.env.random.token)
         plain_sum, written = hashlib.sha256(), _Written(staged)
 
         def take(data: bytes) -> None:
@@ -127,7 +126,7 @@ class EncryptedTransfers(Transfers):
                 plain_sum.update(plain)
                 written.append(encryptor.add(plain))
 
-        await reading.feed(self._env, file, step.local.size_bytes, take)
+        await reading.feed(self.env, file, step.local.size_bytes, take)
         if plain_sum.digest() != step.local.sum:
             raise reading.changed()
         written.append(encryptor.add(b"", is_last=True))
@@ -143,7 +142,7 @@ class EncryptedTransfers(Transfers):
             plain_sum.update(decryptor.add(data))
 
         with ignoring(Code.ERRNO):
-            await reading.feed(self._env, staged, staged.stat().size_bytes, take)
+            await reading.feed(self.env, staged, staged.stat().size_bytes, take)
             plain_sum.update(decryptor.add(b"", is_last=True))
         return stored_sum.digest() if plain_sum.digest() == step.local.sum else b""
 

@@ -69,12 +69,12 @@ class Transfers:
     """`advance` is called with offset and length of each piece that a transfer has finished."""
 
     def __init__(self, env: Env, state: State, folder: Folder, api: Api, advance: Advance) -> None:
-        self._env, self._state, self._folder, self._api = env, state, folder, api
-        self._advance = advance
+        self.env, self.state, self.folder, self.api = env, state, folder, api
+        self.advance = advance
         self.staging = Staging(folder, env.random)
         self.restless = RestlessFiles(state)
         self.originals = Originals(state, folder)
-        self._uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
+        self.uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
 
     # -- downloads
 
@@ -91,16 +91,16 @@ class Transfers:
         """Write a small file, with the time of the remote one and the permissions of the old."""
         with self.staging.new_file() as (name, file):
             file.write(0, data)
-            return Staged(name, finish(file, sum, for_local_mode(self._state, remote), old))
+            return Staged(name, finish(file, sum, for_local_mode(self.state, remote), old))
 
     async def download(self, step: Download, name: Name) -> Staged:
         """Fetch a large file, or its rest. The local one, `name`, may have some of its bytes."""
-        outline = await self._patiently(self._api.outline, file_of(step, step.remote))
+        outline = await self.patiently(self.api.outline, file_of(step, step.remote))
         whole = [Span(0, step.remote.size_bytes, None)]
         staged = self.staging.new_name()
         async with self.staging.part(step, staged) as file:
             arrived_bytes = file.stat().size_bytes
-            with closing(self._folder.open(name)) if step.replaces else nullcontext() as base:
+            with closing(self.folder.open(name)) if step.replaces else nullcontext() as base:
                 spans = await self._spans(step, base, outline) if base else whole
                 sum = await self._assemble(step, file, base, spans, arrived_bytes)
                 old = base.stat() if base else None
@@ -108,8 +108,8 @@ class Transfers:
                 sum = await self._assemble(step, file, None, whole, 0)
             if sum != outline.sum:
                 raise OSError(errno.EIO, "its download has another SHA-256 than the cluster's file")
-            remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
-            return Staged(staged, finish(file, sum, for_local_mode(self._state, remote), old))
+            remote = to_download(step.remote, step.replaces, self.state.synced(step.at.spot))
+            return Staged(staged, finish(file, sum, for_local_mode(self.state, remote), old))
 
     async def _spans(self, step: Download, base: File, outline: messages.Outlined) -> list[Span]:
         found, old = [], Local.of(base.stat())
@@ -137,24 +137,24 @@ class Transfers:
         for piece in deltas.in_pieces(spans, DATA_MAX_BYTES):
             offset, length = piece[0].offset, sum(span.length for span in piece)
             if offset + length <= arrived_bytes:
-                await self._env.run_blocking(partial(reread, offset, length))
+                await self.env.run_blocking(partial(reread, offset, length))
                 continue
             ranges = [(span.offset, span.length) for span in piece if span.source is None]
-            data = await self._patiently(self._api.ranges, "read", wanted, ranges) if ranges else []
-            await self._env.run_blocking(partial(write, piece, iter(data)))
-            self._advance(step, offset, length)
+            data = await self.patiently(self.api.ranges, "read", wanted, ranges) if ranges else []
+            await self.env.run_blocking(partial(write, piece, iter(data)))
+            self.advance(step, offset, length)
         return found.digest()
 
     # -- uploads
 
     async def upload(self, step: Upload, name: Name) -> str:
         """Send a large file, and return the id of the sealed upload. Raises ESTALE (D3)."""
-        with closing(self._folder.open(name)) as file:
+        with closing(self.folder.open(name)) as file:
             try:
                 return await self._upload_file(step, file)
             finally:
                 with suppress(OSError):
-                    (now,) = self._folder.stats(name.directory, [name.name])
+                    (now,) = self.folder.stats(name.directory, [name.name])
                     self.restless.note_end(step, is_overtaken=not step.local.is_as(now))
 
     async def _upload_file(self, step: Upload, file: File) -> str:
@@ -173,7 +173,7 @@ class Transfers:
             offset += len(data)
 
         with self.staging.new_file() as (name, copy):
-            await reading.feed(self._env, file, step.local.size_bytes, append)
+            await reading.feed(self.env, file, step.local.size_bytes, append)
             if found.digest() != step.local.sum:
                 raise reading.changed()
             self.restless.from_copy[step.at] = step
@@ -188,17 +188,17 @@ class Transfers:
         _must_be(file, expected)
         found = []
         if base is not None:
-            outline = await self._patiently(self._api.outline, base)
+            outline = await self.patiently(self.api.outline, base)
             found = await self._common(file, local, base, outline, is_upload=True)
         for known in (found, []) if found else (found,):
             spans = deltas.covering(known, local.size_bytes)
-            id = await self._send(step, file, base, spans, expected)
-            if await self._patiently(self._api.seal, id) == local.sum:
+            id = await self.send(step, file, base, spans, expected)
+            if await self.patiently(self.api.seal, id) == local.sum:
                 return id
-            await self._give_up(id)
+            await self.give_up(id)
         raise reading.changed()
 
-    async def _send(
+    async def send(
         self,
         step: Upload,
         file: File,
@@ -213,20 +213,20 @@ class Transfers:
             new_bytes = sum(span.length for span in piece if span.source is None)
             _must_be(file, expected)
             if index in needed and (base is None or new_bytes > min(DATA_MAX_BYTES, length - 1)):
-                data = await self._env.run_blocking(partial(file.read, piece[0].offset, length))
-                await self._patiently(self._api.put_piece, upload.id, index, data)
+                data = await self.env.run_blocking(partial(file.read, piece[0].offset, length))
+                await self.patiently(self.api.put_piece, upload.id, index, data)
             elif index in needed and base is not None:
-                parts = await self._env.run_blocking(partial(_parts, file, piece))
-                delta = messages.Piece(self._api.top, upload.id, index, base, parts)
-                await self._patiently(self._api.put_delta, delta)
-            self._advance(step, piece[0].offset, length)
+                parts = await self.env.run_blocking(partial(_parts, file, piece))
+                delta = messages.Piece(self.api.top, upload.id, index, base, parts)
+                await self.patiently(self.api.put_delta, delta)
+            self.advance(step, piece[0].offset, length)
         return upload.id
 
     async def _begin(self, step: Upload, spans: list[Span]) -> messages.Upload:
         key = upload_key(step)
-        for id in [id for id, known in self._uploads.items() if known == key]:
+        for id in [id for id, known in self.uploads.items() if known == key]:
             try:
-                return await self._patiently(self._api.resume_upload, id)
+                return await self.patiently(self.api.resume_upload, id)
             except Failure as failure:
                 if failure.detail != "not_found":
                     raise
@@ -234,27 +234,27 @@ class Transfers:
         same = [(one.offset, one.length) for one in spans if one.source == one.offset]
         same = sorted(same, key=lambda one: -one[1])[:ITEMS_MAX]
         old = None if step.replaces is None else file_of(step, step.replaces)
-        wanted = messages.BeginUpload(self._api.top, key[0], step.local.size_bytes, old, same)
+        wanted = messages.BeginUpload(self.api.top, key[0], step.local.size_bytes, old, same)
         wanted.copy_of = self.originals.name_of(step)
         wanted.revives = revived_by(step)
-        upload = await self._patiently(self._api.begin_upload, wanted)
-        self._uploads[upload.id] = key
-        self._state.set_setting(UPLOADS, self._uploads)
-        await self._state.commit()
+        upload = await self.patiently(self.api.begin_upload, wanted)
+        self.uploads[upload.id] = key
+        self.state.set_setting(UPLOADS, self.uploads)
+        await self.state.commit()
         return upload
 
     def forget(self, id: str) -> None:
         """An upload is over."""
-        if self._uploads.pop(id, None):
-            self._state.set_setting(UPLOADS, self._uploads)
+        if self.uploads.pop(id, None):
+            self.state.set_setting(UPLOADS, self.uploads)
 
     async def give_up_all_but(self, wanted: Container[UploadKey]) -> None:
-        for id in [id for id, key in self._uploads.items() if key not in wanted]:
-            await self._give_up(id)
+        for id in [id for id, key in self.uploads.items() if key not in wanted]:
+            await self.give_up(id)
 
-    async def _give_up(self, id: str) -> None:
+    async def give_up(self, id: str) -> None:
         try:
-            await self._api.give_up(id)
+            await self.api.give_up(id)
         except Failure as failure:
             if failure.retryable:
                 raise
@@ -264,7 +264,7 @@ class Transfers:
 
     async def sum_of(self, file: messages.File) -> bytes:
         """Return the sum of a large remote file."""
-        return (await self._patiently(self._api.outline, file)).sum
+        return (await self.patiently(self.api.outline, file)).sum
 
     async def _common(
         self,
@@ -277,7 +277,7 @@ class Transfers:
     ) -> list[Span]:
         """Return the parts of the new version that the old one has, too."""
         outliner = deltas.Outliner()
-        await reading.feed(self._env, file, local.size_bytes, outliner.add)
+        await reading.feed(self.env, file, local.size_bytes, outliner.add)
         ours, theirs = deltas.parts_of(outliner.finish()[1]), deltas.parts_of(outline.runs)
         (up, only_ours), (down, only_theirs) = (
             deltas.match(theirs, ours),
@@ -289,17 +289,17 @@ class Transfers:
             return found
         ours, theirs = [], []
         for run in only_ours:
-            table = await self._env.run_blocking(partial(_segments, file, run))
+            table = await self.env.run_blocking(partial(_segments, file, run))
             ours += deltas.parts_of(table, run.offset)
         for runs in _groups(only_theirs):
             ranges = [(run.offset, run.length) for run in runs]
-            tables = await self._patiently(self._api.ranges, "segments", remote, ranges)
+            tables = await self.patiently(self.api.ranges, "segments", remote, ranges)
             for run, table in zip(runs, tables, strict=True):
                 theirs += deltas.parts_of(table, run.offset)
         return found + (deltas.match(theirs, ours) if is_upload else deltas.match(ours, theirs))[0]
 
-    async def _patiently(self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
-        clock = self._env.clock
+    async def patiently(self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        clock = self.env.clock
         until_s = clock.monotonic() + PATIENCE_S
         failures = 0
         while True:

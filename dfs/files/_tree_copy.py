@@ -27,17 +27,17 @@ class TreeCopy(ABC):
     """Writes as the user of `writer`. With more than one file `at_once`, errors come in a group."""
 
     def __init__(self, writer: Files, policy: Policy, at_once: int) -> None:
-        self._writer, self._policy, self._at_once = writer, policy, at_once
+        self.writer, self.policy, self._at_once = writer, policy, at_once
 
     @abstractmethod
-    async def _copy(self, item: Item, directory: int) -> int:
+    async def copy_item(self, item: Item, directory: int) -> int:
         """Copy one name, and return the new inode. A directory stays empty and writable."""
 
     @abstractmethod
     async def make_like(self, inode: int, like: Attributes) -> None:
         """Give an inode the metadata of another."""
 
-    async def _copy_below(self, top: Attributes, items: AsyncIterator[Item], target: int) -> None:
+    async def copy_below(self, top: Attributes, items: AsyncIterator[Item], target: int) -> None:
         """Fill `target` with the names below `top`, which come depth first, and make it alike."""
         unfinished, linked = [(top, target)], dict[int, int]()
         item = await anext(items, None)
@@ -47,7 +47,7 @@ class TreeCopy(ABC):
                 await self.make_like(directory, source)
                 unfinished.pop()
             elif item.is_folder:
-                unfinished.append((item.attributes, await self._copy(item, directory)))
+                unfinished.append((item.attributes, await self.copy_item(item, directory)))
                 item = await anext(items, None)
             else:
                 item = await self._copy_run(item, items, directory, linked)
@@ -60,7 +60,7 @@ class TreeCopy(ABC):
         slots, links = trio.Semaphore(self._at_once), list[Item]()
 
         async def copy_beside(item: Item) -> None:
-            await self._copy(item, directory)
+            await self.copy_item(item, directory)
             slots.release()
 
         item: Item | None = first
@@ -68,16 +68,16 @@ class TreeCopy(ABC):
             while item and item.directory == first.directory and not item.is_folder:
                 if item.attributes.inode in linked:
                     links.append(item)
-                elif item.attributes.nlink > 1 and self._policy.permissions:
-                    linked[item.attributes.inode] = await self._copy(item, directory)
+                elif item.attributes.nlink > 1 and self.policy.permissions:
+                    linked[item.attributes.inode] = await self.copy_item(item, directory)
                 elif nursery is None:
-                    await self._copy(item, directory)
+                    await self.copy_item(item, directory)
                 else:
                     await slots.acquire()
                     nursery.start_soon(copy_beside, item)
                 item = await anext(rest, None)
         for one in links:
-            await link(self._writer, linked[one.attributes.inode], directory, one.name)
+            await link(self.writer, linked[one.attributes.inode], directory, one.name)
         return item
 
 

@@ -59,8 +59,8 @@ class Copier(TreeCopy):
         self.made = {items[0].attributes.inode: self.top.attributes.inode}
         if items[0].is_folder:
             below = self._wanted(items[1:])
-            await self._copy_below(items[0].attributes, below, self.top.attributes.inode)
-        await self._writer.commit()
+            await self.copy_below(items[0].attributes, below, self.top.attributes.inode)
+        await self.writer.commit()
 
     async def _wanted(self, items: Sequence[Item]) -> AsyncIterator[Item]:
         for item in items:
@@ -69,7 +69,7 @@ class Copier(TreeCopy):
                 yield item
             self._progress.done += 1
 
-    async def _copy(self, item: Item, directory: int) -> int:
+    async def copy_item(self, item: Item, directory: int) -> int:
         made = await self._one(item, directory, item.name)
         self.made[item.attributes.inode] = made.inode
         return made.inode
@@ -87,7 +87,7 @@ class Copier(TreeCopy):
         A copy that `replaces` a file takes after that file. Raises EncryptedError: nobody could
         read the copy of ciphertext.
         """
-        files, version = self._writer, await Version.of(self._reader, source)
+        files, version = self.writer, await Version.of(self._reader, source)
         like = version.attributes
         namer = self._hide if self.top is None else None  # a tree is swept as a whole
         try:
@@ -125,12 +125,12 @@ class Copier(TreeCopy):
 
     async def _name(self, new: NewFile, place: FinalName) -> None:
         if place.old is not None:
-            await self._writer.must_remove(new.directory, place.old)
+            await self.writer.must_remove(new.directory, place.old)
         if (place.old is not None and not await new.inherit(place)) or not await new.rename(place):
             raise os_failure(errno.EEXIST if place.old is None else errno.ESTALE)
 
     async def _one(self, item: Item, directory: int, name: bytes) -> Attributes:
-        found, files = item.attributes, self._writer
+        found, files = item.attributes, self.writer
         if item.is_folder:
             mode = await self._first_mode(found, directory) | stat.S_IRWXU
             made = await files.make_directory(directory, name, mode)
@@ -148,10 +148,10 @@ class Copier(TreeCopy):
         return await self.file(await self._reader.open(found.inode), directory, name)
 
     async def make_like(self, inode: int, like: Attributes) -> None:
-        original = await read_metadata(self._reader, like, self._policy)
-        await apply_metadata(self._writer, inode, original, self._policy)
+        original = await read_metadata(self._reader, like, self.policy)
+        await apply_metadata(self.writer, inode, original, self.policy)
 
     async def _first_mode(self, like: Attributes, directory: int) -> int:
-        if self._policy.permissions:
+        if self.policy.permissions:
             return PRIVATE  # until it has them
         return await mode_of_duplicate(self._client, like, directory)

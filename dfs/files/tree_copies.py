@@ -39,7 +39,7 @@ class TreeCopier(TreeCopy):
 
     async def copy(self, source: Attributes, target: int) -> None:
         """Fill an empty directory, make it like the source, and make all of that durable."""
-        await self._copy_below(source, self._wanted(source), target)
+        await self.copy_below(source, self._wanted(source), target)
         await self.files.client.sync_all()
         await self.files.commit()
 
@@ -54,7 +54,7 @@ class TreeCopier(TreeCopy):
             else:
                 yield item
 
-    async def _copy(self, item: Item, directory: int) -> int:
+    async def copy_item(self, item: Item, directory: int) -> int:
         like, files = item.attributes, self.files
         if item.is_folder:
             empty = await files.make_directory(directory, item.name, 0o700)
@@ -107,7 +107,7 @@ class TreeCopier(TreeCopy):
     async def make_like(self, inode: int, like: Attributes) -> None:
         """Give an inode the metadata of another, with the set-id bits that a snapshot hides."""
         root = self.files.as_user(ROOT)
-        original = await read_metadata(root, like, self._policy)
+        original = await read_metadata(root, like, self.policy)
         if stat.S_ISREG(like.mode) and is_history(like.inode):
             original = original._replace(mode=like.mode | like.rdev)
-        await apply_metadata(root, inode, original, self._policy)
+        await apply_metadata(root, inode, original, self.policy)

@@ -152,13 +152,13 @@ class Connection:
     refusal: type[Refusal] = Refusal  # what is raised for a request that cannot be read
 
     def __init__(self, env: Env, stream: Stream, idle_s: float = IDLE_S) -> None:
-        self._env, self.stream, self._idle_s = env, stream, idle_s
+        self.env, self.stream, self._idle_s = env, stream, idle_s
         self.pending = b""
         self._heads = memoryview(bytearray(HEAD_BYTES))
-        self._body: _Counted | _Chunked | None = None
+        self.body: _Counted | _Chunked | None = None
         self._keeps = True
         self._is_head = False
-        self._takes_chunks = False
+        self.takes_chunks = False
 
     async def request(self) -> Request | None:
         """The next request; None at the end. Raises Refusal for a malformed one."""
@@ -181,12 +181,12 @@ class Connection:
         """
         if not self._keeps:
             await self._linger()
-            self._body = None
+            self.body = None
             return b""
-        body = self._body
+        body = self.body
         if body is not None and body.length_bytes != 0 and not await body.finish():
             return b""
-        self._body = None
+        self.body = None
         if not self.pending:
             got = self.stream.recv_nowait(self._heads)
             if got is not None:
@@ -236,12 +236,12 @@ class Connection:
         If the connection is closed earlier it is reset, and most clients then never read the
         answer.
         """
-        if self._body is not None and not self._body.waits:
+        if self.body is not None and not self.body.waits:
             with (
-                self._env.clock.move_on_after(LINGER_S),
+                self.env.clock.move_on_after(LINGER_S),
                 suppress(Refusal, memory_budget.OverloadedError),
             ):
-                while len(await self._body.read(FIRST_BYTES)):
+                while len(await self.body.read(FIRST_BYTES)):
                     pass
 
     def _requested(
@@ -256,20 +256,20 @@ class Connection:
         """Make a request from its parts. `is_new`: HTTP/1.1. Chunked bodies need the `reader`."""
         waits = headers.get("expect", "").lower() == "100-continue"
         if reader is not None and "chunked" in headers.get("transfer-encoding", "").lower():
-            self._body = _Chunked(self, waits, reader)
+            self.body = _Chunked(self, waits, reader)
         else:
-            self._body = _Counted(self, waits, int(headers.get("content-length", "0")))
+            self.body = _Counted(self, waits, int(headers.get("content-length", "0")))
         closes = "close" in headers.get("connection", "").lower()
         # With both, a proxy may have seen another end of the body (RFC 9112, section 6.1).
         is_ambiguous = "transfer-encoding" in headers and "content-length" in headers
         self._keeps = is_new and not closes and not is_ambiguous
         self._is_head = method == "HEAD"
-        self._takes_chunks = is_new
-        return Request(method, _in_server(target), headers, self._body, self.stream.peer)
+        self.takes_chunks = is_new
+        return Request(method, _in_server(target), headers, self.body, self.stream.peer)
 
     async def answer(self, response: Response) -> None:
         """Send an answer. Raises OSError if the client has left."""
-        if self._body is not None and not self._body.can_finish:
+        if self.body is not None and not self.body.can_finish:
             self._keeps = False
         if response.pieces is not None and response.length_bytes is None and not self._is_head:
             await self._stream(response, response.pieces)
@@ -298,15 +298,15 @@ class Connection:
 
     async def _stream(self, response: Response, pieces: Pieces) -> None:
         """Send pieces of unknown length: in chunks, or for HTTP/1.0 until the connection ends."""
-        self._keeps &= self._takes_chunks
-        if self._takes_chunks:
+        self._keeps &= self.takes_chunks
+        if self.takes_chunks:
             response.headers["Transfer-Encoding"] = "chunked"
         async with aclosing(pieces):
             await self.send(head_of(response, None, keeps=self._keeps))
             async for piece in pieces:
-                await self.send(chunk(bytes(piece)) if self._takes_chunks and piece else piece)
+                await self.send(chunk(bytes(piece)) if self.takes_chunks and piece else piece)
                 response.sent_bytes += len(piece)
-        if self._takes_chunks:
+        if self.takes_chunks:
             await self.send(chunk(b""))
 
     async def send(self, *buffers: Buffer) -> None:
@@ -317,7 +317,7 @@ class Connection:
         sent = self.stream.send_nowait(buffers)
         rest = remaining([*buffers], sent) if sent < sum(map(len, buffers)) else []
         while rest:
-            with self._env.clock.move_on_after(self._idle_s) as scope:
+            with self.env.clock.move_on_after(self._idle_s) as scope:
                 await self.stream.wait_writable()
             if scope.cancelled_caught:
                 raise OSError(f"{self.stream.peer} takes nothing any more")
@@ -334,7 +334,7 @@ class Connection:
 
         Raises Refusal if the body ends, or if the client is too slow.
         """
-        clock, filled, took_s = self._env.clock, 0, 0.0
+        clock, filled, took_s = self.env.clock, 0, 0.0
         began_s = clock.monotonic()
         while filled < len(buffer) and took_s < self._idle_s:
             got = await self.receive_into(buffer[filled:])
@@ -355,7 +355,7 @@ class Connection:
         if got is not None:
             await trio.lowlevel.checkpoint()  # let other tasks run, however fast this client is
             return got
-        with self._env.clock.move_on_after(self._idle_s):
+        with self.env.clock.move_on_after(self._idle_s):
             while got is None:
                 await self.stream.wait_readable()
                 got = self.stream.recv_nowait(buffer)

@@ -30,7 +30,7 @@ class FormReader:
         self._receive, self._seen_bytes = receive, 0
         self._fields: dict[bytes, bytes] = {}
         self._filename: bytes | None = None  # set when the file begins
-        self._pieces, self._has_ended = deque[bytes](), False
+        self._pieces, self.has_ended = deque[bytes](), False
         self._on_part()
         try:
             kind, options = parse_options_header(content_type)
@@ -73,7 +73,7 @@ class FormReader:
         """Return the file's next piece; empty once the whole form is read."""
         while not self._pieces:
             if not await self._feed():
-                if self._has_ended:
+                if self.has_ended:
                     return b""
                 raise self._refusal("IncompleteBody", "the form ends in the middle of its file")
         piece = self._pieces.popleft()
@@ -120,11 +120,11 @@ class FormReader:
             self._data += data[start:end]
             if len(self._data) > self.field_max_bytes:
                 raise self._refusal(MALFORMED, "a field is too long")
-        elif not self._has_ended and start < end:
+        elif not self.has_ended and start < end:
             self._pieces.append(data[start:end])
 
     def _on_part_end(self) -> None:
         if self._filename is None:
             self._fields[self._name] = self._data
         else:
-            self._has_ended = True
+            self.has_ended = True

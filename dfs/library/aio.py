@@ -64,7 +64,7 @@ def connect(
 
     async def connecting() -> FileSystem:
         fs = FileSystem(connection_to(config_or_url, token, timeout))
-        await fs._connect()
+        await make_connection(fs)
         return fs
 
     return Opening(connecting)
@@ -222,21 +222,7 @@ class File:
 
     async def pread(self, size: int, offset: int) -> bytes:
         """Like `read`, at an offset. The position stays."""
-        return b"".join(await self._pieces(size, offset))
-
-    async def _pieces(self, size: int, offset: int) -> list[bytes | memoryview]:
-        self._checked(offset)
-
-        async def work() -> list[bytes | memoryview]:
-            end, at, pieces = await self._handle.size(), offset, list[bytes | memoryview]()
-            end = end if size < 0 else min(end, offset + size)
-            step = sys.maxsize if self._fs._connection.location.url else PIECE_BYTES
-            while at < end and len(piece := await self._handle.read(at, min(step, end - at))):
-                pieces.append(piece)
-                at += len(piece)
-            return pieces
-
-        return await self._run(work, allowed=self.flags.reads)
+        return b"".join(await read_pieces(self, size, offset))
 
     async def write(self, data: bytes | bytearray | memoryview) -> int:
         """Write all the bytes, and return their number. `sync` and `close` make them durable."""
@@ -273,40 +259,11 @@ class File:
         A file of `FileSystem.replace` is closed by the end of its block instead.
         """
         if not self._is_replacement:
-            await self._finish(keeps=True)
-
-    async def _finish(self, *, keeps: bool) -> None:
-        if self.closed or self._loop.is_inherited:
-            self.closed = True
-            return
-        self.closed, handle = True, self._handle
-        if self._loop.is_over and not (keeps and self.flags.writes):
-            return
-        end = handle.close if keeps and self._error is None else handle.discard
-        await self._fs._run(lambda _: end(), self.name, loop=self._loop, is_shielded=True)
-        if keeps and self._error is not None:
-            # Ctrl-C or a cancellation that is leaving a `with` block must not become an OSError.
-            cause = self._error.__cause__
-            raise cause if cause is not None and cause is sys.exception() else self._error
-
-    def _abandon(self, last: Sequence[tuple[int, bytes]] = ()) -> None:
-        """Write the last pieces and close, without waiting. A replacement is dropped."""
-        if self.closed:
-            return
-        self.closed, keeps = True, not self._is_replacement and self._error is None
-
-        async def work(_: Backend) -> None:
-            try:
-                for offset, data in last if keeps else ():
-                    await self._handle.write(None if self.flags.appends else offset, data)
-            finally:
-                await (self._handle.close() if keeps else self._handle.discard())
-
-        with suppress(Failure):
-            self._loop.submit(work)
+            await finish(self, keeps=True)
 
     def __del__(self) -> None:
-        self._abandon()
+        if not self.closed:
+            abandon(self)
 
     async def __aenter__(self) -> Self:
         return self
@@ -348,17 +305,6 @@ class FileSystem:
 
         return await self._run(durably, *paths)
 
-    async def _connect(self) -> None:
-        async def nothing(_: Backend) -> None:
-            pass
-
-        try:
-            await self._run(nothing)
-        except BaseException:
-            if loop := self._connection.detach():
-                loop.stop()
-            raise
-
     async def _opened(self, opening: Work[Handle], path: Path, flags: OpenFlags) -> File:
         try:
             loop = self._connection.loop()
@@ -370,23 +316,13 @@ class FileSystem:
             await file.seek(0, os.SEEK_END)
         return file
 
-    async def _open(self, path: Path, mode: str) -> File:
-        at, flags = _bytes(path), flags_of(mode)
-        return await self._opened(lambda backend: backend.open(at, flags), path, flags)
-
-    async def _replacement(self, path: Path, *, exclusive: bool) -> File:
-        at, flags = _bytes(path), OpenFlags(writes=True)
-        file = await self._opened(lambda one: one.replace(at, exclusive=exclusive), path, flags)
-        file._is_replacement = True
-        return file
-
     def open(self, path: Path, mode: str = "rb") -> Opening[File]:
         """Open a file. `mode` is a binary one of the builtin `open`: rb, wb, xb, ab, r+b, ..."""
         if "b" not in mode:
             raise ValueError(f"dfs.aio opens only binary files: add 'b' to the mode {mode!r}")
 
         async def opening() -> File:
-            file = await self._open(path, mode)
+            file = await open_file(self, path, mode)
             self._files.add(file)
             return file
 
@@ -399,13 +335,13 @@ class FileSystem:
         It keeps owner, permissions and attributes of the old file, which becomes a version.
         `exclusive` raises FileExistsError instead of replacing a file.
         """
-        file = await self._replacement(path, exclusive=exclusive)
+        file = await open_replacement(self, path, exclusive=exclusive)
         try:
             yield file
         except BaseException:
-            file._abandon()
+            abandon(file)
             raise
-        await file._finish(keeps=True)
+        await finish(file, keeps=True)
 
     async def stat(self, path: Path, *, follow_symlinks: bool = True) -> Stat:
         """Return the attributes of a file or directory."""
@@ -690,3 +626,98 @@ class FileSystem:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+# What the blocking form and fsspec need besides. These are functions, because users see the
+# methods of the classes above as their interface.
+
+
+async def make_connection(fs: FileSystem) -> None:
+    async def nothing(_: Backend) -> None:
+        pass
+
+    try:
+        await fs._run(nothing)
+    except BaseException:
+        if loop := fs._connection.detach():
+            loop.stop()
+        raise
+
+
+async def open_file(fs: FileSystem, path: Path, mode: str) -> File:
+    """Open a file in any mode. Closing the file system does not close it."""
+    at, flags = _bytes(path), flags_of(mode)
+    return await fs._opened(lambda backend: backend.open(at, flags), path, flags)
+
+
+async def open_replacement(fs: FileSystem, path: Path, *, exclusive: bool) -> File:
+    """Open a file that replaces the path at `finish`. Its `close` does nothing."""
+    at, flags = _bytes(path), OpenFlags(writes=True)
+    file = await fs._opened(lambda one: one.replace(at, exclusive=exclusive), path, flags)
+    file._is_replacement = True
+    return file
+
+
+async def read_pieces(file: File, size: int, offset: int) -> list[bytes | memoryview]:
+    """Like `File.pread`, without joining the pieces."""
+    file._checked(offset)
+
+    async def work() -> list[bytes | memoryview]:
+        end, at, pieces = await file._handle.size(), offset, list[bytes | memoryview]()
+        end = end if size < 0 else min(end, offset + size)
+        step = sys.maxsize if file._fs._connection.location.url else PIECE_BYTES
+        while at < end and len(piece := await file._handle.read(at, min(step, end - at))):
+            pieces.append(piece)
+            at += len(piece)
+        return pieces
+
+    return await file._run(work, allowed=file.flags.reads)
+
+
+async def finish(file: File, *, keeps: bool) -> None:
+    """Close a file, also a replacement."""
+    if file.closed or file._loop.is_inherited:
+        file.closed = True
+        return
+    file.closed, handle = True, file._handle
+    if file._loop.is_over and not (keeps and file.flags.writes):
+        return
+    end = handle.close if keeps and file._error is None else handle.discard
+    await file._fs._run(lambda _: end(), file.name, loop=file._loop, is_shielded=True)
+    if keeps and file._error is not None:
+        # Ctrl-C or a cancellation that is leaving a `with` block must not become an OSError.
+        cause = file._error.__cause__
+        raise cause if cause is not None and cause is sys.exception() else file._error
+
+
+def abandon(file: File, last: Sequence[tuple[int, bytes]] = ()) -> None:
+    """Write the last pieces and close, without waiting. A replacement is dropped."""
+    if file.closed:
+        return
+    file.closed, keeps = True, not file._is_replacement and file._error is None
+
+    async def work(_: Backend) -> None:
+        try:
+            for offset, data in last if keeps else ():
+                await file._handle.write(None if file.flags.appends else offset, data)
+        finally:
+            await (file._handle.close() if keeps else file._handle.discard())
+
+    with suppress(Failure):
+        file._loop.submit(work)
+
+
+def close_without_waiting(file: File, last: Sequence[tuple[int, bytes]]) -> None:
+    """Like `File.close`, after writing the last pieces. For the connection's own thread."""
+    if not file._is_replacement:
+        abandon(file, last)
+
+
+def finish_without_waiting(file: File, last: Sequence[tuple[int, bytes]]) -> None:
+    """Like `finish`, after writing the last pieces. For the connection's own thread."""
+    file._is_replacement = False
+    abandon(file, last)
+
+
+def loop_of(file: File) -> Loop:
+    return file._loop

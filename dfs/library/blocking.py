@@ -40,7 +40,7 @@ def connect(
     `crypt://NAME` connects to an encrypted folder that is unlocked. Paths then start at its top.
     """
     fs = FileSystem(aio.connection_to(config_or_url, token, timeout))
-    complete(fs._aio._connect())
+    complete(aio.make_connection(fs._aio))
     return fs
 
 
@@ -76,6 +76,7 @@ class RawFile(io.RawIOBase):
 
     def __init__(self, file: aio.File, mode: str) -> None:
         self._file, self.name, self.mode = file, file.name, mode
+        self._loop = aio.loop_of(file)
         # What the garbage collector flushes in the loop's thread, which cannot wait; by offset.
         self._last: list[tuple[int, bytes]] = []
 
@@ -99,7 +100,7 @@ class RawFile(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         view, done = memoryview(buffer).cast("B"), 0
-        for piece in complete(self._file._pieces(len(view), self._file.tell())):
+        for piece in complete(aio.read_pieces(self._file, len(view), self._file.tell())):
             view[done : done + len(piece)] = piece
             done += len(piece)
         self.seek(done, os.SEEK_CUR)
@@ -110,7 +111,7 @@ class RawFile(io.RawIOBase):
         return complete(self._file.pread(size, offset))
 
     def write(self, data: Any) -> int:
-        if self._file._loop.is_current:
+        if self._loop.is_current:
             self._last.append((self.tell(), piece := bytes(data)))
             self.seek(len(piece), os.SEEK_CUR)
             return len(piece)
@@ -125,10 +126,10 @@ class RawFile(io.RawIOBase):
 
     def close(self) -> None:
         try:
-            if not self._file._loop.is_current:
+            if not self._loop.is_current:
                 complete(self._file.close())
-            elif not self._file._is_replacement:
-                self._file._abandon(self._last)
+            else:
+                aio.close_without_waiting(self._file, self._last)
         finally:
             super().close()
 
@@ -167,6 +168,7 @@ class FileSystem:
     """
 
     def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._aio = aio.FileSystem(connection, _block)
 
     def open(
@@ -185,9 +187,9 @@ class FileSystem:
         """
         text = {"encoding": encoding, "errors": errors, "newline": newline}
         _check(mode, buffering, **text)
-        file = complete(self._aio._open(path, mode))
+        file = complete(aio.open_file(self._aio, path, mode))
         opened = _layered(RawFile(file, mode), buffering, **text)
-        file._loop.files.add(opened)
+        aio.loop_of(file).files.add(opened)
         return opened
 
     @contextmanager
@@ -211,17 +213,17 @@ class FileSystem:
         if flags.reads or flags.appends:
             raise ValueError(f"replace takes the modes w, wb, x and xb, not {mode!r}")
         _check(mode, -1, **text)
-        file = complete(self._aio._replacement(path, exclusive=flags.exclusive))
+        file = complete(aio.open_replacement(self._aio, path, exclusive=flags.exclusive))
         opened = _layered(RawFile(file, mode), -1, **text)
         try:
             yield opened
             opened.close()
         except BaseException:
-            file._abandon()
+            aio.abandon(file)
             with suppress(OSError, ValueError):
                 opened.close()
             raise
-        complete(file._finish(keeps=True))
+        complete(aio.finish(file, keeps=True))
 
     def fsync(self, file: IO[Any]) -> None:
         """Flush a file of `open`, and return when all that was written to it is durable."""
@@ -266,7 +268,7 @@ class FileSystem:
 
     def close(self) -> None:
         """Close the files that are still open, and end the connection. An exit does that, too."""
-        if loop := self._aio._connection.detach():
+        if loop := self._connection.detach():
             loop.close()
 
     def __enter__(self) -> Self:
@@ -276,13 +278,18 @@ class FileSystem:
         self.close()
 
     def __reduce__(self) -> tuple[object, ...]:
-        return _unpickled, (self._aio._connection.location, self._aio._connection.timeout_s)
+        return _unpickled, (self._connection.location, self._connection.timeout_s)
 
     def __repr__(self) -> str:
-        location = self._aio._connection.location
+        location = self._connection.location
         if location.encrypted:
             return f"<dfs.FileSystem crypt://{location.encrypted}>"
         return f"<dfs.FileSystem {location.url or location.config}>"
+
+
+def coroutines_of(fs: FileSystem) -> aio.FileSystem:
+    """Return the same file system with calls that `complete` runs."""
+    return fs._aio
 
 
 def _unpickled(location: Location, timeout_s: float | None) -> FileSystem:

@@ -97,7 +97,7 @@ class EncryptingWriter(LocalCopy):
         await self.begin()
         stored = await self._backend.open(self._stored, OpenFlags(reads=True))
         try:
-            await self._fill_from(DecryptingReader(stored, self._paths, self._path))
+            await self.fill_from(DecryptingReader(stored, self._paths, self._path))
         finally:
             await stored.discard()
 

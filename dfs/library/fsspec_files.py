@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import io
 import warnings
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -16,7 +17,16 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.transaction import Transaction
 
 from dfs.library import aio
-from dfs.library.blocking import complete
+from dfs.library.blocking import complete, coroutines_of
+
+
+def with_parents[T](fs: AbstractFileSystem, path: str, call: Callable[[], T]) -> T:
+    """Make a call that creates a path. If directories above it are missing, make them first."""
+    try:
+        return call()
+    except FileNotFoundError:
+        fs.makedirs(fs._parent(path), exist_ok=True)
+        return call()
 
 
 class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
@@ -25,49 +35,50 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
     def __init__(self, fs: AbstractFileSystem, path: str, mode: str = "rb", **options: Any) -> None:
         self._closed = True
         self.outer_layer: Any = None  # set in a transaction, whose end must flush it
-        library: aio.FileSystem = fs.fs._aio
+        library = coroutines_of(fs.fs)
         if mode == "rb":
-            self._file = complete(library._open(path, mode))
+            self._file = complete(aio.open_file(library, path, mode))
             options["size"] = complete(self._file.size())
         elif mode in ("wb", "xb"):
-            self._file = fs._with_parents(
-                path, lambda: complete(library._replacement(path, exclusive="x" in mode))
+            self._file = with_parents(
+                fs,
+                path,
+                lambda: complete(aio.open_replacement(library, path, exclusive="x" in mode)),
             )
         else:
             raise ValueError(f"invalid mode: {mode!r}")
         super().__init__(fs, path, mode, **options)
 
     def _fetch_range(self, start: int, end: int) -> bytes:
-        if self._file._loop.is_inherited:
-            self._file = complete(self.fs.fs._aio._open(self.path, "rb"))
+        if aio.loop_of(self._file).is_inherited:
+            self._file = complete(aio.open_file(coroutines_of(self.fs.fs), self.path, "rb"))
         return complete(self._file.pread(max(0, end - start), start))
 
     def _upload_chunk(self, final: bool = False) -> bool:
         complete(self._file.write(self.buffer.getvalue()))
         if final and self.autocommit:
-            complete(self._file._finish(keeps=True))
+            complete(aio.finish(self._file, keeps=True))
         return True
 
     def commit(self) -> None:
         _close_layers(self)
-        complete(self._file._finish(keeps=True))
+        complete(aio.finish(self._file, keeps=True))
 
     def discard(self) -> None:
-        self._file._abandon()
+        aio.abandon(self._file)
         self.closed = True
 
     def close(self) -> None:
         if self.closed:
             return
-        if self.mode != "rb" and self.autocommit and self._file._loop.is_current:
+        if self.mode != "rb" and self.autocommit and aio.loop_of(self._file).is_current:
             # The garbage collector runs in the connection's thread, which cannot wait.
             self.closed = True
-            self._file._is_replacement = False
-            self._file._abandon([(self._file.tell(), self.buffer.getvalue())])
+            aio.finish_without_waiting(self._file, [(self._file.tell(), self.buffer.getvalue())])
             return
         super().close()
         if self.mode == "rb":
-            self._file._abandon()
+            aio.abandon(self._file)
 
     def __hash__(self) -> int:
         return int(super().__hash__()) if self.mode == "rb" else object.__hash__(self)
@@ -79,7 +90,7 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
 
     def __del__(self) -> None:
         """gzip, zipfile, pickle and pandas do not close a file that they are given."""
-        if self.closed or self._file._loop.is_inherited:
+        if self.closed or aio.loop_of(self._file).is_inherited:
             return
         if not self.loc:  # most likely, making its wrapper has failed
             self.discard()

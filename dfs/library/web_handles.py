@@ -123,7 +123,7 @@ class LocalCopy(ABC):
     async def _store(self) -> None:
         """Make the copy the cluster's file."""
 
-    async def _fill_from(self, present: Handle) -> None:
+    async def fill_from(self, present: Handle) -> None:
         offset = 0
         while data := await present.read(offset, PIECE_BYTES):
             offset = await self.write(offset, data)
@@ -191,7 +191,7 @@ class Upload(LocalCopy):
         """Begin with the present contents. Only that version will be replaced."""
         try:
             await reader.begin()
-            await self._fill_from(reader)
+            await self.fill_from(reader)
         finally:
             await reader.close()
         self._conditions = {"If-Match": reader.etag}

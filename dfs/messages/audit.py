@@ -8,7 +8,7 @@ TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; se
 NOBODY = -1  # as a uid: somebody who is not logged in
 LINK_MARK = " link "  # in an address, before the id of the public link that a visitor has used
 # In this order: a rewind's own change, and before the name of a synced device.
-_REWIND_MARK, _DEVICE_MARK = " rewind", " device "
+REWIND_MARK, DEVICE_MARK = " rewind", " device "
 EVENTS_MAX = 1000  # in one request
 QUEUE_MAX = 1_000_000  # records that wait in the masters' state
 

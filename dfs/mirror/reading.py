@@ -53,7 +53,7 @@ class _Locations(ChunkLocations):
     async def _fetch(self, index: int, count: int) -> None:
         question = LocateChunk(self._mark, self.inode, index)
         try:
-            self._take(await self._shared.leader.call(question, ChunkMap), index, 1)
+            self.take_answer(await self._shared.leader.call(question, ChunkMap), index, 1)
         except Failure as failure:
             if failure.code is Code.ERRNO and failure.errno == errno.EIO:  # the map has lost it
                 raise Failure(Code.CORRUPT, failure.message) from None

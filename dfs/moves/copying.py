@@ -95,7 +95,7 @@ class ShardCopier(TreeCopier):
 
     async def copy_one(self, item: Item, directory: int) -> int:
         """Copy anything but a directory. Returns the new inode."""
-        return await self._copy(item, directory)
+        return await self.copy_item(item, directory)
 
     async def reset_directory(self, inode: int, like: Attributes) -> None:
         """Prepare a directory for new entries: they inherit its class, and must inherit no ACL."""

@@ -70,10 +70,10 @@ def remove_xattr(rows: Rows, operation: RemoveXattr) -> Done:
     if name in acls.NAMES:
         return _set_acl(rows, inode, name, b"", operation.caller)
     check_may_write(inode, name, operation.caller)
-    return _remove_unchecked(rows, inode, name)
+    return remove_unchecked(rows, inode, name)
 
 
-def _remove_unchecked(rows: Rows, inode: Inode, name: bytes) -> Done:
+def remove_unchecked(rows: Rows, inode: Inode, name: bytes) -> Done:
     old = find(rows, inode, name)
     if old is None:
         raise refusal(errno.ENODATA, f"attribute {name!r} of inode {inode.number}")

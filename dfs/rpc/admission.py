@@ -59,7 +59,7 @@ def limited_connections(endpoint: Endpoint) -> list[tuple[Inbound, Credential]]:
     return [(one, one.credential) for one in endpoint.inbound if one.credential is not None]
 
 
-class _NoLaneError(Failure):
+class NoLaneError(Failure):
     """The peer has proven itself, and goes on with its ordinary connection."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class _NoLaneError(Failure):
 def check_lane(endpoint: Endpoint) -> None:
     """Raise OVERLOADED unless there are connections to spare."""
     if len(endpoint.inbound) >= _LANES_PART * endpoint.limits.max_connections:
-        raise _NoLaneError
+        raise NoLaneError
 
 
 def check_connections(
@@ -83,4 +83,4 @@ def check_connections(
     numbers = [credential.number for one, credential in limited if one.is_lane == _is_lane]
     is_full = len(limited) >= LIMITED_PART * endpoint.limits.max_connections
     if is_full or numbers.count(record.credential.number) >= record.limits.connections:
-        raise _NoLaneError if _is_lane else refused(record.credential.name, CROWDED)
+        raise NoLaneError if _is_lane else refused(record.credential.name, CROWDED)

@@ -17,7 +17,7 @@ import trio
 
 from dfs.errors import OTHER_SHARD, Code, Failure
 from dfs.rpc._lanes import OpenLane
-from dfs.rpc.admission import Admission, _NoLaneError
+from dfs.rpc.admission import Admission, NoLaneError
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.handshake import Introduction, admit, greet
@@ -226,7 +226,7 @@ class _Server:
                     admission=self._admission,
                     _open_lane=self._open_lane,
                 )
-        except _NoLaneError as failure:
+        except NoLaneError as failure:
             log.debug("%s: refused %s: %s", self._name, stream.peer, failure.message)
             return None
         except Failure as failure:

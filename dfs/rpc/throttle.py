@@ -39,7 +39,7 @@ class Throttle:
         """Return the result of `handle`, or an awaitable of it, as a handler does."""
         if not self.rate:
             return handle()
-        delay_s = self._owed_s() - BURST_S
+        delay_s = self.owed_s() - BURST_S
         if delay_s <= DELAY_MAX_S:
             self._debt += cost
             self.charged += cost
@@ -52,19 +52,19 @@ class Throttle:
         self, request: Request, cost: int, handle: Callable[[], Any], *, burst_s: float
     ) -> Any:
         """Like `run`, for a request that later ones must not overtake."""
-        if self._owed_s() > burst_s:
+        if self.owed_s() > burst_s:
             request.connection.load.throttled += 1
             return self._run_later(math.inf, handle)
         self._debt += cost
         return handle()
 
-    def _charge(self, cost: int) -> float:
+    def charge(self, cost: int) -> float:
         """Add to the debt. Returns the time in which the earlier debt will be paid."""
-        owed_s = self._owed_s()
+        owed_s = self.owed_s()
         self._debt += cost
         return owed_s
 
-    def _owed_s(self) -> float:
+    def owed_s(self) -> float:
         now = self._clock.monotonic()
         self._debt = max(0.0, self._debt - (now - self._paid_at) * self.rate)
         self._paid_at = now

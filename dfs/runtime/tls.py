@@ -51,7 +51,7 @@ class TlsStream:
         may_grow: Callable[[], bool] = lambda: True,
         host: str | None = None,
     ) -> None:
-        self._stream, self._may_grow = stream, may_grow
+        self.stream, self._may_grow = stream, may_grow
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, accepts, host)
         self._received = memoryview(bytearray(_RECEIVE_MIN_BYTES))
@@ -65,11 +65,11 @@ class TlsStream:
 
     @property
     def peer(self) -> str:
-        return self._stream.peer
+        return self.stream.peer
 
     @property
     def is_loopback(self) -> bool:
-        return self._stream.is_loopback
+        return self.stream.is_loopback
 
     @property
     def version(self) -> str:
@@ -90,20 +90,20 @@ class TlsStream:
         while True:
             try:
                 self._tls.do_handshake()
-                await send_all(self._stream, [self._outgoing.read()])
+                await send_all(self.stream, [self._outgoing.read()])
                 return
             except ssl.SSLWantReadError:
-                await send_all(self._stream, [self._outgoing.read()])
+                await send_all(self.stream, [self._outgoing.read()])
                 await self._more()
             except ssl.SSLError:
-                self._stream.send_nowait([self._outgoing.read()])  # the alert that says why
+                self.stream.send_nowait([self._outgoing.read()])  # the alert that says why
                 raise
 
     async def _more(self) -> None:
         while not self._fetch():
             if self._end is not None:
                 raise OSError("the connection ended before keys were agreed on")
-            await self._stream.wait_readable()
+            await self.stream.wait_readable()
 
     # -- sending
 
@@ -130,14 +130,14 @@ class TlsStream:
         """Send the encrypted data on the stream below. Returns whether all of it was accepted."""
         self._waiting = self._waiting or memoryview(self._outgoing.read())
         while self._waiting:
-            taken = self._stream.send_nowait([self._waiting])
+            taken = self.stream.send_nowait([self._waiting])
             if not taken:
                 return False
             self._waiting = self._waiting[taken:]
         return True
 
     async def wait_writable(self) -> None:
-        await self._stream.wait_writable()
+        await self.stream.wait_writable()
 
     # -- receiving
 
@@ -175,7 +175,7 @@ class TlsStream:
             self._is_dry = False
             return False
         try:
-            got = self._stream.recv_nowait(self._received)
+            got = self.stream.recv_nowait(self._received)
         except OSError as error:  # data received earlier is returned first
             self._end = error
             return False
@@ -194,7 +194,7 @@ class TlsStream:
         if self._is_full or self._end is not None:
             await trio.lowlevel.checkpoint()
         else:
-            await self._stream.wait_readable()
+            await self.stream.wait_readable()
 
     def close(self) -> None:
         if self._is_notified and not self._waiting:
@@ -203,7 +203,7 @@ class TlsStream:
                 self._tls.unwrap()
             with suppress(OSError):
                 self._push()
-        self._stream.close()
+        self.stream.close()
 
 
 def _portions(

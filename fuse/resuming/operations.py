@@ -112,8 +112,8 @@ class ResumableOperations(Operations):
     ) -> None:
         super().__init__(client, *arguments, **how)
         self._client, self._journal, self._facts = client, journal, facts
-        self.locks = _RecordedLocks(client, self._handles, self.pages.files, self.waiting, facts)
-        self._handles.continue_from(time.monotonic_ns())
+        self.locks = _RecordedLocks(client, self.handles, self.pages.files, self.waiting, facts)
+        self.handles.continue_from(time.monotonic_ns())
         self._next_directory = time.monotonic_ns()
         self._valid_ns = facts.get(int, *VALID) or 0
         self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
@@ -122,26 +122,26 @@ class ResumableOperations(Operations):
         self.pages.files.on_kept = lambda inode, is_kept: facts.put(
             ("kept", inode), is_kept or None
         )
-        generations = self._kernel_cache.generations
+        generations = self.kernel_cache.generations
         for (inode,) in facts.keys("generation"):
             generations.numbers[inode] = facts.get(int, "generation", inode) or 0
         generations.on_change = lambda inode, number: facts.put(("generation", inode), number)
-        self._kernel_cache.acls.on_change = lambda inode, is_cached: facts.put(
+        self.kernel_cache.acls.on_change = lambda inode, is_cached: facts.put(
             ("acl", inode), is_cached or None
         )
 
     def restore(self, number: int, file: OpenFile, flags: int) -> None:
         """Serve a handle of the last process again."""
-        self._handles.add(JournaledFile(file, self._journal), flags, number)
-        self.pages.files.inherit(self._handles.get(number))
-        self._kernel_cache.known(file.inode)
+        self.handles.add(JournaledFile(file, self._journal), flags, number)
+        self.pages.files.inherit(self.handles.get(number))
+        self.kernel_cache.known(file.inode)
         if flags & os.O_TMPFILE == os.O_TMPFILE and not file.attributes.nlink:
-            self._nameless.add(file.inode)
+            self.nameless.add(file.inode)
 
     def _forget_failed_handles(self) -> None:
         for (number,) in self._facts.keys("handle"):
             try:
-                if handle := self._handles.find(number):
+                if handle := self.handles.find(number):
                     handle.file.must_be_usable()
             except Failure:
                 self._facts.put(("handle", number), None)
@@ -167,12 +167,12 @@ class ResumableOperations(Operations):
         try:
             await super().release(fh)
         finally:
-            if not self._handles.is_written(inode):
+            if not self.handles.is_written(inode):
                 self._facts.put(("appended", inode), None)
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
-        handle, (number, is_resent) = self._handles.get(fh), this_request()
+        handle, (number, is_resent) = self.handles.get(fh), this_request()
         flags, writer = how_written(handle.flags)
         if not flags & os.O_APPEND or writes_back():
             return await self.writes.write(fh, handle, off, buf)
@@ -183,7 +183,7 @@ class ResumableOperations(Operations):
             if not is_resent:
                 await self.writes.write(fh, handle, off, buf)
             elif await self._lacks(file, number, buf):
-                await self._pages.write(handle, off, buf, writer, appends=True)
+                await self.pages.write(handle, off, buf, writer, appends=True)
         finally:
             del file.announce[number]
         if is_resent:
@@ -220,10 +220,10 @@ class ResumableOperations(Operations):
 
     def _directory(self, number: int) -> Directory:
         """The open directory. One of the previous process has no needed state, and is recreated."""
-        if number not in self._directories:
+        if number not in self.directories:
             inode = inode_of_request()
-            self._directories[number] = Directory(self._backend, self._kernel_cache, inode)
-        return self._directories[number]
+            self.directories[number] = Directory(self.backend, self.kernel_cache, inode)
+        return self.directories[number]
 
     # -- a file handle, which anybody can make up, must not lead out of the mount's root
 
@@ -271,7 +271,7 @@ class ResumableOperations(Operations):
             return
         if found is not None and self._facts.get(int, *_creating(inode)) == number:
             raise refusal(errno.EEXIST)
-        if self._xattrs.flags_of(ctx) == XattrFlags.CREATE:
+        if self.xattrs.flags_of(ctx) == XattrFlags.CREATE:
             self._facts.put(_creating(inode), number)
         await super().setxattr(inode, name, value, ctx)
 

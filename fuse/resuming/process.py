@@ -98,7 +98,7 @@ class Resumed(Mounting):
                 await self.serve(trio.Event(), lambda: None)
                 nursery.cancel_scope.cancel()
         except Exception:  # an orderly end would answer the waiting requests with errors
-            log.exception("%s: another process has to take over", self._place.mountpoint)
+            log.exception("%s: another process has to take over", self.place.mountpoint)
             _exit(1)
 
     async def _end_when_replaced(self, task_status: trio.TaskStatus[None]) -> NoReturn:
@@ -109,7 +109,7 @@ class Resumed(Mounting):
         await self._check_writer(wanted)
         task_status.started()
         while True:
-            await self._env.clock.sleep(WRITER_LOOK_S)
+            await self.env.clock.sleep(WRITER_LOOK_S)
             with suppress(Failure):  # nothing can be written without the masters either
                 await self._check_writer(wanted)
 
@@ -120,21 +120,21 @@ class Resumed(Mounting):
             if mounted is not None and not mountpoints.has_ended(self._descriptor):
                 with suppress(Failure):  # then the next process tries it, and serves nothing
                     mountpoints.abort(mounted)
-            with trio.CancelScope(shield=True), self._env.clock.move_on_after(FLUSH_S):
+            with trio.CancelScope(shield=True), self.env.clock.move_on_after(FLUSH_S):
                 await self._client.flush_all()  # which saves this process's writes aside
                 await self._journal.settle_all()
                 await save_aside(self._client, self._directory, writers.TAKEN)  # and earlier ones'
             _exit(1)
 
     def _mount(self) -> int:
-        calls.set_root(self._place.root)
+        calls.set_root(self.place.root)
         if (self._directory / INIT).exists():
             self._resends = self._resend()
         else:
             self._resend()  # in case a process has read INIT, and died
             select.select([self._descriptor], [], [])
             write_whole(self._directory / INIT, os.read(self._descriptor, REQUEST_MAX_BYTES))
-        self._begin_session(f"/dev/fd/{self._descriptor}")
+        self.begin_session(f"/dev/fd/{self._descriptor}")
         calls.put_back((self._directory / INIT).read_bytes())
         return self._descriptor
 
@@ -166,11 +166,11 @@ class Resumed(Mounting):
 
     async def _leave_on(self, stop: trio.Event) -> NoReturn:
         await stop.wait()
-        clock = self._env.clock
+        clock = self.env.clock
         with clock.move_on_after(FLUSH_S):
             if self._waiter is not None and not self._waiter.ended.is_set():
-                self._stop_lanes()  # their reads reach handlers during the next wait
-                await self._hand_over()
+                self.stop_lanes()  # their reads reach handlers during the next wait
+                await self.hand_over()
                 if is_at_least(_RESENDS):  # otherwise a read that is left unanswered would fail
                     await self.kernel_cache.files.drop_for_good()
                 self._waiter.is_paused = True
@@ -183,19 +183,19 @@ class Resumed(Mounting):
             await self._journal.settle_all()
             await self._return_leases()
         if any(self._directory.glob("*.writes")):
-            log.warning("%s: writes wait on this machine for the cluster", self._place.mountpoint)
+            log.warning("%s: writes wait on this machine for the cluster", self.place.mountpoint)
             for path in (*self._directory.iterdir(), self._directory):
                 _sync(path)
             (self._directory / SYNCED).touch()
             _sync(self._directory)
-        log.info("%s is left to the next process", self._place.mountpoint)
+        log.info("%s is left to the next process", self.place.mountpoint)
         _exit(0)
 
     async def _return_leases(self) -> None:
         """Return all leases. An unanswered recall would end the session, and its locks with it."""
         if self._waiter is not None and not self._waiter.ended.is_set():
-            trust_s = max(self._config.kernel_trust_s, self._config.kernel_trust_names_s)
-            await self._env.clock.sleep(trust_s)
+            trust_s = max(self.config.kernel_trust_s, self.config.kernel_trust_names_s)
+            await self.env.clock.sleep(trust_s)
             with suppress(Failure):
                 await self._client.shared.leader.converse(self._client.shared.leases.return_all)
 

@@ -88,7 +88,7 @@ class LimitedGranter(LeaseGranter):
     def miss(self, inode: int) -> None:
         """Only another session of the same volume is asked for an inode that is not committed."""
         scope = self._scope
-        creator = self._leases.table.owner(inode) or self._leases.taker(inode)
+        creator = self.leases.table.owner(inode) or self.leases.taker(inode)
         credential = credentials.of_session(scope.tables, creator)
         if credential is not None and credential.volume == scope.volume:
             super().miss(inode)
@@ -107,7 +107,7 @@ class LimitedGranter(LeaseGranter):
         return super().grant_along(inode, own=own and self._scope.may_write(inode))
 
     def _limit(self, inode: int, *, is_needed: bool) -> None:
-        is_needed = is_needed or self._session in self._leases.table.holders(inode)
+        is_needed = is_needed or self.session in self.leases.table.holders(inode)
         self._may = self._may_hold if is_needed else self._may_cache
 
 

@@ -16,7 +16,7 @@ from master.chunks.servers import Chunkservers
 from master.state import queries
 
 
-def _damaged_blocks(chunkservers: Chunkservers) -> dict[int, dict[int, int]]:
+def damaged_blocks(chunkservers: Chunkservers) -> dict[int, dict[int, int]]:
     """Return the damaged blocks that live servers have named, by handle and server."""
     damage: dict[int, dict[int, int]] = {}
     for live in chunkservers.alive():
@@ -31,7 +31,7 @@ def count_damaged(tables: Tables, chunkservers: Chunkservers) -> int:
     Each disk names only some of its damaged replicas, so there may be more.
     """
     count = 0
-    for handle, by_server in _damaged_blocks(chunkservers).items():
+    for handle, by_server in damaged_blocks(chunkservers).items():
         chunk = queries.readable_chunk(tables, handle)
         if chunk is None or is_piece(handle):
             continue

@@ -33,7 +33,7 @@ class OpenTree:
 
     def __init__(self, tables: Readable, number: int, top: int, caller: Credentials) -> None:
         self._tables, self._top, self._caller = tables, top, caller
-        self._side, self._is_snapshot = diff._Side(tables, number), bool(number)
+        self._side, self._is_snapshot = diff.Side(tables, number), bool(number)
         self.inode = self._side.inode
         self._known: dict[int, bool] = {0: False}
 
@@ -163,7 +163,7 @@ class Page:
             return
         if stat.S_ISDIR(after.mode):
             self._newer.has(number)  # a renamed directory is common, and need not be listed
-        is_changed = diff._state(before) != diff._state(after)
+        is_changed = diff.compared_fields(before) != diff.compared_fields(after)
         names = name_index.names_of(self._tables, number, LINKS_MAX)
         for directory, name in names or trash.lost_names(self._tables, number, 1):
             if self._shows(directory):

@@ -47,7 +47,7 @@ class LeaseGranter:
         self, leases: LeaseSource, session: int, connection: Connection, missed: dict[int, None]
     ) -> None:
         """`missed`: inodes that do not exist, and whose possible creator has been asked already."""
-        self._leases, self._session, self._missed = leases, session, missed
+        self.leases, self.session, self._missed = leases, session, missed
         self._may = leases.may_grant(session, connection)
         self._may_own = leases.may_own()
         self.conflicts: Wants = {}
@@ -56,15 +56,15 @@ class LeaseGranter:
 
     def owned_by_others(self, inode: int) -> bool:
         """Whether another client may have changed the inode without having committed it."""
-        owner = self._leases.table.owner(inode)
-        return owner != self._session if owner else self._leases.may_be_owned(inode)
+        owner = self.leases.table.owner(inode)
+        return owner != self.session if owner else self.leases.may_be_owned(inode)
 
     def miss(self, inode: int) -> None:
         """The inode is not committed. Ask the session that may have created it."""
-        creator = self._leases.table.owner(inode) or self._leases.taker(inode)
-        if self._leases.may_be_owned(inode):
+        creator = self.leases.table.owner(inode) or self.leases.taker(inode)
+        if self.leases.may_be_owned(inode):
             self._want(UNTOLD, Changing(inode, read=True))
-        elif creator not in (0, self._session) and inode not in self._missed:
+        elif creator not in (0, self.session) and inode not in self._missed:
             self._missed[inode] = None
             self._want(creator, Changing(inode, read=True))
 
@@ -73,7 +73,7 @@ class LeaseGranter:
 
         It will be recalled if that session is asked for anything else.
         """
-        owner = self._leases.table.owner(inode)
+        owner = self.leases.table.owner(inode)
         self._besides.setdefault(owner, []).append(Changing(inode, read=True))
 
     def want_along(self, inode: int) -> None:
@@ -81,8 +81,8 @@ class LeaseGranter:
 
         Others have to invalidate it if they are asked for anything else.
         """
-        for holder in self._leases.table.holders(inode):
-            if holder != self._session:
+        for holder in self.leases.table.holders(inode):
+            if holder != self.session:
                 self._besides.setdefault(holder, []).append(Changing(inode, wholly=True))
 
     def wants(self) -> Wants:
@@ -100,14 +100,14 @@ class LeaseGranter:
 
         Returns whether the session has one now, and whether it owns the inode.
         """
-        table, session = self._leases.table, self._session
+        table, session = self.leases.table, self.session
         own = own and self._may and self._is_ownable(inode)
-        if self._leases.size_recovery.is_stuck(inode) and not own:
+        if self.leases.size_recovery.is_stuck(inode) and not own:
             return False, False
         if self.owned_by_others(inode):
             self._want(table.owner(inode), Changing(inode, wholly=own, read=not own))
             return False, False
-        if not self._may or self._leases.is_busy(inode, self._session):
+        if not self._may or self.leases.is_busy(inode, self.session):
             return False, False
         others = [holder for holder in table.holders(inode) if holder != session]
         if own and others:
@@ -115,7 +115,7 @@ class LeaseGranter:
                 self._want(holder, Changing(inode, wholly=True))
             return False, False
         is_more = not (own or directory or session in table.holders(inode))
-        if is_more and not self._leases.has_space():
+        if is_more and not self.leases.has_space():
             return False, False
         own = own or table.owner(inode) == session
         table.grant(session, inode, own=own)
@@ -124,20 +124,20 @@ class LeaseGranter:
     def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Like `grant`, but no other session is asked to give anything up."""
         own = own and self._is_ownable(inode)
-        if not self._leases.table.holders(inode):
+        if not self.leases.table.holders(inode):
             if (
                 not self._may
-                or self._leases.is_busy(inode, self._session)
-                or not self._leases.has_space()
+                or self.leases.is_busy(inode, self.session)
+                or not self.leases.has_space()
             ):
                 return False, False
-            self._leases.table.grant(self._session, inode, own=own)
+            self.leases.table.grant(self.session, inode, own=own)
             return True, own
-        alone = all(h == self._session for h in self._leases.table.holders(inode))
+        alone = all(h == self.session for h in self.leases.table.holders(inode))
         return self.grant(inode, own=own and alone, directory=False)
 
     def _is_ownable(self, inode: int) -> bool:
-        return self._may_own and not is_history(inode) and not self._leases.is_held(inode)
+        return self._may_own and not is_history(inode) and not self.leases.is_held(inode)
 
     def _want(self, holder: int, changing: Changing) -> None:
         self.conflicts.setdefault(holder, {})[changing.inode] = changing

@@ -33,7 +33,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, NewBody, RewritePack, VerifyBodies
 from master.chunks._durability import PackKind
 from master.chunks.fleet import Fleet
-from master.chunks.margins import _damaged_blocks
+from master.chunks.margins import damaged_blocks
 from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
@@ -195,7 +195,7 @@ class Upkeep:
         survey = Survey(rules, self._repair.views(), is_short, classes)
         survey.storages = self._jobs.placing.storages()
         survey.is_early = self._chunkservers.gathering()
-        survey.damage = _damaged_blocks(self._chunkservers)
+        survey.damage = damaged_blocks(self._chunkservers)
         await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
         await self._commit_counts(survey)
         for number, tally in classes.items():

@@ -90,11 +90,11 @@ class Repeated(LeaderJob, Generic[T]):
     async def fresh(self) -> T | None:
         """Return the result of a new walk, or of the last one if the new one takes long."""
         self.wake()
-        await self._env.clock.wait(self._next, FRESH_S)
+        await self.env.clock.wait(self._next, FRESH_S)
         return self.last
 
     async def _pass(self) -> None:
-        clock = self._env.clock
+        clock = self.env.clock
         done, self._next = self._next, trio.Event()
         began = clock.monotonic()
         await super()._pass()

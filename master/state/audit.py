@@ -28,12 +28,12 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.audit import (
-    _DEVICE_MARK,
-    _REWIND_MARK,
+    DEVICE_MARK,
     EVENTS_MAX,
     LINK_MARK,
     NOBODY,
     QUEUE_MAX,
+    REWIND_MARK,
     TOO_EARLY,
     AuditMoved,
     AuditSettings,
@@ -131,8 +131,8 @@ class Recorder:
         address, link = address[:TEXT_MAX], ""
         device = rewind = ""
         if self._transaction.level >= REWIND:
-            address, _, device = address.partition(_DEVICE_MARK)
-            address, rewind, _ = address.partition(_REWIND_MARK)
+            address, _, device = address.partition(DEVICE_MARK)
+            address, rewind, _ = address.partition(REWIND_MARK)
         if self._has_links:
             address, _, link = address.partition(LINK_MARK)
         fields = uid, action, *paths, detail[:TEXT_MAX], address, self._via, as_uid, link

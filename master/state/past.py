@@ -232,7 +232,7 @@ class Past:
     """Changes the past in one step. `references` is by how much those of chunks have changed."""
 
     def __init__(self, tables: Tables, catalog: snapshots.Catalog) -> None:
-        self._tables, self._catalog = tables, catalog
+        self.tables, self._catalog = tables, catalog
         self._holders: dict[int, int] = {}  # inode -> its holder
         self._contents_bytes = 0
         self.dropped: list[int] = []  # inodes whose own row has lost a record
@@ -244,27 +244,27 @@ class Past:
             for row_key, after in rows.items():
                 if (inode := key_number(row_key)) < self._catalog.next_inode:
                     self._follow_row(inode, table, row_key, after)
-        self._count_contents()
+        self.count_contents()
 
     def frontier_of(self, inode: int) -> int:
         """Return the handle below which a snapshot has this inode's chunks; 0 if none has it."""
         holder = self._holder(inode) if inode < self._catalog.next_inode else 0
-        return next(snapshots.up_to(self._tables, holder)).frontier if holder else 0
+        return next(snapshots.up_to(self.tables, holder)).frontier if holder else 0
 
     def _holder(self, inode: int) -> int:
         if inode not in self._holders:
             newest = self._catalog.newest
             stored = self._from(INODES, key(inode), newest)
-            row = self._tables.get(INODES, key(inode)) if stored is None else value_of(stored)
-            holder = newest if _has_name(row) else _holder_before(self._tables, inode, newest)
+            row = self.tables.get(INODES, key(inode)) if stored is None else value_of(stored)
+            holder = newest if _has_name(row) else _holder_before(self.tables, inode, newest)
             self._holders[inode] = holder
         return self._holders[inode]
 
     def _from(self, table: str, row_key: bytes, number: int) -> bytes | None:
         """Return the row's first record with that number or a higher one, as it is stored."""
         if number == self._catalog.last:  # so there is no higher one
-            return self._tables.get(SETTINGS, PAST + _encoded(table, row_key, number))
-        for _, value in _records(self._tables, table, row_key, number):
+            return self.tables.get(SETTINGS, PAST + _encoded(table, row_key, number))
+        for _, value in _records(self.tables, table, row_key, number):
             return _ABSENT + (value or b"")
         return None
 
@@ -275,30 +275,30 @@ class Past:
             return
         stored = self._from(table, row_key, holder)
         if stored is None:
-            before = self._tables.get(table, row_key)
+            before = self.tables.get(table, row_key)
             is_needed = table != INODES or _has_name(before) or _has_name(after)
             if before != after and is_needed:
-                self._record(Old(table, row_key, holder), before)
+                self.record(Old(table, row_key, holder), before)
         elif after is None and stored == _ABSENT:
             old = Old(table, row_key, holder)
             if self._is_last(old):
-                self._drop(old, holder)  # what programs make and remove again leaves nothing
+                self.drop(old, holder)  # what programs make and remove again leaves nothing
 
     def _is_last(self, old: Old) -> bool:
         """Whether the row's records from that number on are exactly this one. There is one."""
         later = old._replace(number=old.number + 1)
         return old.number == self._catalog.last or self._from(*later) is None
 
-    def _record(self, old: Old, value: bytes | None) -> None:
+    def record(self, old: Old, value: bytes | None) -> None:
         encoded = old.encode()
-        self._tables.put(SETTINGS, PAST + encoded, _ABSENT + (value or b""))
-        self._tables.put(SETTINGS, INDEX + key(old.number) + encoded, _ABSENT)
+        self.tables.put(SETTINGS, PAST + encoded, _ABSENT + (value or b""))
+        self.tables.put(SETTINGS, INDEX + key(old.number) + encoded, _ABSENT)
         self._count(old.table, value, 1)
 
-    def _drop(self, old: Old, holder: int) -> None:
-        stored = self._tables.get(SETTINGS, PAST + old.encode())
-        self._tables.delete(SETTINGS, PAST + old.encode())
-        self._tables.delete(SETTINGS, INDEX + key(holder) + old.encode())
+    def drop(self, old: Old, holder: int) -> None:
+        stored = self.tables.get(SETTINGS, PAST + old.encode())
+        self.tables.delete(SETTINGS, PAST + old.encode())
+        self.tables.delete(SETTINGS, INDEX + key(holder) + old.encode())
         self._count(old.table, stored and value_of(stored), -1)
         if old.table == INODES:
             self.dropped.append(key_number(old.row_key))
@@ -309,16 +309,16 @@ class Past:
         elif value and table == CONTENTS:
             self._contents_bytes += change * len(value)
 
-    def _count_contents(self) -> None:
+    def count_contents(self) -> None:
         if self._contents_bytes:
             contents_bytes = max(0, self._catalog.contents_bytes + self._contents_bytes)
             self._catalog = self._catalog._replace(contents_bytes=contents_bytes)
-            snapshots.put_catalog(self._tables, self._catalog)
+            snapshots.put_catalog(self.tables, self._catalog)
             self._contents_bytes = 0
 
     def sweep(self, deleting: int, limit: int) -> None:
         """Hand on or drop up to `limit` records of a removed snapshot. It ends with the last."""
-        tables = self._tables
+        tables = self.tables
         found = list(islice(held_by(tables, deleting), limit))
         older = next(snapshots.up_to(tables, deleting), None)
         for old in found:
@@ -327,15 +327,15 @@ class Past:
                 tables.delete(SETTINGS, INDEX + key(deleting) + old.encode())
                 tables.put(SETTINGS, INDEX + key(holder) + old.encode(), _ABSENT)
             else:
-                self._drop(old, deleting)
+                self.drop(old, deleting)
         if len(found) < limit:
             tables.delete(SETTINGS, snapshots.DELETING + key(deleting))
-        self._count_contents()
+        self.count_contents()
 
     def _next_holder(self, old: Old, older: snapshots.Record) -> int:
         inode = key_number(old.row_key)
         if inode >= older.next_inode:
             return 0
-        if old.table == INODES or is_named(AsOf(self._tables, older.number), inode):
+        if old.table == INODES or is_named(AsOf(self.tables, older.number), inode):
             return older.number
-        return _holder_before(self._tables, inode, older.number)
+        return _holder_before(self.tables, inode, older.number)

@@ -192,7 +192,7 @@ async def test_status_names_a_stored_policy_that_is_not_understood(rig):
 async def test_a_revoked_temporary_key_ends_alone(rig):
     parent = await new_key(rig.s3, ROOT.uid)
     first, second = await parent.assume(), await parent.assume()
-    await rig.s3.parts._key_ring.revoke(first.access_key)
+    await rig.s3.parts.key_ring.revoke(first.access_key)
     assert field(await first.ask("GET", "/"), "Code") == "InvalidAccessKeyId"
     assert await second.tries("GET", "/") == await parent.tries("GET", "/") == OK
 

@@ -106,7 +106,7 @@ async def as_then(_client, _caller, then):
 
 MUTANTS = {
     "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
-    "s3-path": ("s3", Call, "_must_reach_bucket", nothing),
+    "s3-path": ("s3", Call, "must_reach_bucket", nothing),
     "mount": ("mount", Buckets, "admitted", admitting_readers),
     "browser": ("browser", rights, "may", lambda *_: True),
     "webdav": ("webdav", rights, "may", lambda *_: True),

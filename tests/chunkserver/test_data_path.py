@@ -303,7 +303,7 @@ def test_more_replicas_than_may_be_open(site: Site) -> None:
             for handle in range(30):
                 await made.client.write(made.chain, handle, 0, b"%d" % handle)
             store = made.servers["cs1"].store
-            assert len(store._open) <= 4
+            assert len(store.open_replicas) <= 4
             for handle in range(30):
                 assert await made.client.read(made.chain[0], handle, 0, 9) == b"%d" % handle
                 await made.client.write(made.chain, handle, 1, b"!", sync=True)

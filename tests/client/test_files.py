@@ -190,7 +190,7 @@ def test_several_writers_go_on_after_a_change_that_holds_them_back(tmp_path: Pat
             async with trio.open_nursery() as nursery:
                 change = SetAttributes(file.inode, ROOT, mode=0o4755)
                 nursery.start_soon(mount.set_attributes, change)
-                while not file._state._writes._pausing.locked():
+                while not file.state.writes._pausing.locked():
                     await trio.lowlevel.checkpoint()
                 for offset in (0, 100_000, 200_000):
                     nursery.start_soon(file.write, offset, b"new")

@@ -176,7 +176,7 @@ def test_a_file_that_was_read_is_freed_without_the_garbage_collector(tmp_path) -
         async with s.mount() as client:
             inode = (await client.lookup(client.root_inode, name)).inode
             file = await client.open_file(inode, ROOT, write=False)
-            state = weakref.ref(file._state)
+            state = weakref.ref(file.state)
             assert await file.read(0, SIZE) == data
             assert file.lease.is_held
             await file.close()
@@ -338,10 +338,10 @@ def test_a_first_read_that_a_writer_overtakes_caches_no_old_bytes(tmp_path, monk
                 location = client.shared.leases.held.location(inode)
                 assert location
                 assert client.shared.disk_cache.read_at_once(location, 0, SIZE)
-                return await state._look()
+                return await state.look()
 
-            monkeypatch.setattr(FileState, "_look_at_once", lambda state: None)
-            monkeypatch.setattr(FileState, "_look", look_slowly)
+            monkeypatch.setattr(FileState, "look_at_once", lambda state: None)
+            monkeypatch.setattr(FileState, "look", look_slowly)
             await reader.read(0, 3)
             assert bytes(await writers[0].read(0, 3)) == b"new"
             await writers[0].close()

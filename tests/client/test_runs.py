@@ -45,7 +45,7 @@ def finds(*mutants: tuple[Callable[..., object], str, str]) -> Callable[[Case], 
 
 
 @finds(
-    (ChangingFile.write_run, "self._reader.written(slot, start, stop)", "pass"),
+    (ChangingFile.write_run, "self.reader.written(slot, start, stop)", "pass"),
     (ChangingFile.write_run, "in pieces:", "in sorted(pieces):"),
 )
 async def all_read_what_was_answered(s: Scene, client: Client, file: OpenFile) -> None:
@@ -90,7 +90,7 @@ async def a_run_stays_within_the_budget(s: Scene, client: Client, file: OpenFile
     assert 0 <= budget.limit_bytes - budget.taken_bytes < 31_000
 
 
-@finds((ChangingFile._simple_range, "self._tail_is_clean", "True"))
+@finds((ChangingFile._simple_range, "self.tail_is_clean", "True"))
 async def no_gap_where_others_have_written(s: Scene, client: Client, file: OpenFile) -> None:
     async with s.command() as other:
         theirs = await other.open_file(file.inode, ROOT, write=True)
@@ -101,7 +101,7 @@ async def no_gap_where_others_have_written(s: Scene, client: Client, file: OpenF
     assert offer(file, (SIZE, b"x"), (SIZE + 1, b"x"), (SIZE + 3, b"x")) == 2
 
 
-@finds((ChangingFile._simple_range, "self._shared.sizes.is_needed(self.inode)", "False"))
+@finds((ChangingFile._simple_range, "self.shared.sizes.is_needed(self.inode)", "False"))
 async def no_growth_that_others_must_hear_of(s: Scene, client: Client, file: OpenFile) -> None:
     async with s._client("other", None, follows_sizes=True) as other:
         theirs = await other.open_file(file.inode, ROOT, write=False)
@@ -142,14 +142,14 @@ async def none_with_set_id_bits(s: Scene, client: Client, file: OpenFile) -> Non
     assert not offer(file, ONE)
 
 
-@finds((ChangingFile._run_limits, " or self._writes.is_paused", ""))
+@finds((ChangingFile._run_limits, " or self.writes.is_paused", ""))
 async def none_while_a_chmod_waits_for_writes(s: Scene, client: Client, file: OpenFile) -> None:
     await file.flush()  # a flush that allocates a chunk would prevent runs by itself
     await file.write(*ONE)
     assert offer(file, ONE)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.set_attributes, SetAttributes(file.inode, ROOT, mode=0o4755))
-        while not file._state._writes.is_paused:
+        while not file.state.writes.is_paused:
             await trio.lowlevel.checkpoint()
         assert not offer(file, ONE)
 
@@ -164,7 +164,7 @@ async def none_in_the_pause_for_a_snapshot(s: Scene, client: Client, file: OpenF
 
 @finds((OpenFile.write_run, " or self._errors.fails_write", ""))
 async def none_before_an_error_is_reported(s: Scene, client: Client, file: OpenFile) -> None:
-    file._state.errors.add(os_failure(errno.EIO, "a packet"))
+    file.state.errors.add(os_failure(errno.EIO, "a packet"))
     assert not offer(file, ONE)
     with pytest.raises(Failure, match="a packet"):
         await file.write(*ONE)

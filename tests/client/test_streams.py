@@ -82,7 +82,7 @@ def test_a_small_file_leaves_nothing_to_the_garbage_collector(tmp_path: Path, si
             gc.disable()
             try:
                 file = await create(client)
-                writes = weakref.ref(file._state._writes)
+                writes = weakref.ref(file.state.writes)
                 await file.write(0, pattern(size))
                 await file.sync()
                 await file.close()

@@ -47,7 +47,7 @@ def test_a_sync_client_commits_each_change_before_it_answers(
             left.append(uncommitted(client))
             await file.write(0, b"x" * SIZE)
             await file.leave()
-            left.append(uncommitted(client) + (not file._state.is_clean))
+            left.append(uncommitted(client) + (not file.state.is_clean))
             await file.clear(4 * SIZE, 10, Clearing.ZEROS, grows=True)
             left.append(uncommitted(client))
             await client.set_attributes(SetAttributes(file.inode, ROOT, mode=0o600))

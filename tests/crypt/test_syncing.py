@@ -310,7 +310,7 @@ MUTANTS = {
     ),
     "E3-resume_another_encryption": (
         a_damaged_upload_begins_again,
-        (EncryptedTransfers._upload_file, "await self._patiently(self._give_up, id)", "pass"),
+        (EncryptedTransfers._upload_file, "await self.patiently(self.give_up, id)", "pass"),
     ),
     "E3-trust_the_staged_upload": (
         a_damaged_upload_begins_again,

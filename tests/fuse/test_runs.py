@@ -106,9 +106,9 @@ async def is_client_asked(obstacle: str) -> bool:
     """Whether the mount asks its client for a run after a streak of writes."""
     mount, asked = Mount(Trusting(RealClock())), []
     operations, runs = mount.operations, mount.operations.writes.runs
-    operations._pages._kernel_drops = True
+    operations.pages._kernel_drops = True
     number, inode = await mount.create(b"f", os.O_RDWR if obstacle == "capability" else os.O_WRONLY)
-    handle = operations._handles.get(number)
+    handle = operations.handles.get(number)
     handle.file.write_run = lambda *arguments: asked.append(arguments)
     flags = handle.flags | {"append": os.O_APPEND, "dsync": os.O_DSYNC}.get(obstacle, 0)
     for turn in range(STREAK - (obstacle == "few")):

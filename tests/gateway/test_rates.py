@@ -20,7 +20,7 @@ DATA = bytes(range(250)) * 1200  # three seconds, of which the first is a burst
 
 
 async def limit(site, name, **rates):
-    await site.gateways[1].parts._rate_limiter.documents.put(name, lambda _: Rates(**rates))
+    await site.gateways[1].parts.rate_limiter.documents.put(name, lambda _: Rates(**rates))
 
 
 async def timed(site, work):
@@ -98,8 +98,8 @@ def test_the_rate_of_a_key_binds_sts_temporary_keys_and_forms_and_ends_with_it(t
             refused = [one for one in await at_once(10, ask) if outcome(one) != OK]
             assert [(one.status, outcome(one)) for one in refused] == [(status, code)] * 6
             await site.scene.clock.sleep(int(refused[0].headers["Retry-After"]))
-        await gateway.parts._key_ring.remove(parent.access_key)
-        assert await gateway.parts._rate_limiter.documents.names() == [name_of(ANN.uid)]
+        await gateway.parts.key_ring.remove(parent.access_key)
+        assert await gateway.parts.rate_limiter.documents.names() == [name_of(ANN.uid)]
 
     on_site(tmp_path, work)
 

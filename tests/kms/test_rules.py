@@ -294,7 +294,7 @@ async def a_read_that_meets_the_expiry_leaves_nothing_cached(r: Rig) -> None:
     with Taps() as taps:
         taps.around(PackReader, "_run", slowly)
         with pytest.raises(Failure, match="cannot unwrap"):
-            await packs.reader._items([(pack.number, 0)])
+            await packs.reader.read_items([(pack.number, 0)])
     r.service.unseal()
     await r.clock.sleep(7)
 

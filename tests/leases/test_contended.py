@@ -426,7 +426,7 @@ def lose_bytes_beyond_the_end(tmp_path, how):
         losing.lease.set_user(programs := Programs())
         with programs.call():  # so it does not give the file back
             await losing.file.write(len(expected) + PIECE, b"never committed")
-            writes = losing.file._state._writes
+            writes = losing.file.state.writes
             await writes._drain()
             if how == "death":
                 at.cut_off(losing, is_noticed=True)
@@ -454,7 +454,7 @@ def test_bytes_that_an_owner_has_left_beyond_the_end_never_appear(tmp_path, expe
     ("how", "edit"),
     [
         ("death", (HandOvers.added_to, "self._left.pop(inode)", "self._left.get(inode)")),
-        ("failure", (KnownFile.clean_version, "self._tail_is_clean and", "")),
+        ("failure", (KnownFile.clean_version, "self.tail_is_clean and", "")),
     ],
 )
 def test_that_finds_a_tail_which_is_wrongly_called_clean(tmp_path, expected_logs, how, edit):

@@ -154,7 +154,7 @@ def test_a_tail_that_is_passed_on_amid_a_truncation_is_clean(tmp_path, size_byte
         async def slowly(*_):
             await at.clock.sleep(5)
 
-        one.file._state._writes.finish_truncations = slowly
+        one.file.state.writes.finish_truncations = slowly
         await one.client.set_attributes(SetAttributes(at.inode, ROOT, size_bytes=size_bytes))
         await other.file.write(len(expected), b"end")
         found = await other.file.read(0, 1 << 22)
@@ -200,13 +200,13 @@ def test_a_look_up_does_not_wait_for_a_sibling_that_is_being_written(tmp_path):
         inodes += [await make(writer, name, at.directory) for name in names[3:]]
         file = await writer.open_file(inodes[-1], ROOT, write=True)
         await file.write(0, content(1, 100_000))
-        flush = file._state.flush
+        flush = file.state.flush
 
         async def flush_to_slow_disks():
             await at.clock.sleep(0.8)
             await flush()
 
-        file._state.flush = flush_to_slow_disks
+        file.state.flush = flush_to_slow_disks
         began = at.clock.monotonic()
         for name in names[1:4]:
             assert await exists(looking, name, at.directory)
@@ -236,7 +236,7 @@ def test_a_slow_give_back_does_not_vouch_for_a_later_turn(tmp_path, expected_log
         losing.lease.set_user(programs := Programs())
         with programs.call():
             await losing.file.write(len(expected), b"never committed")
-            writes = losing.file._state._writes
+            writes = losing.file.state.writes
             await writes._drain()
             writes._uncommitted.clear()
             writes._failed(os_failure(errno.EIO, "a write has failed"))

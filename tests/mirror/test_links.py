@@ -24,7 +24,7 @@ def test_a_mirror_serves_only_links_without_a_download_limit(tmp_path, expected_
                 gateway = Gateway(mirror.env, mirror)
                 visitor = User(gateway, {})
                 assert (await visitor.ask("GET", f"{plain}?download")).data == b"data"
-                await gateway.parts.shares._terms.flush()
+                await gateway.parts.shares.terms.flush()
                 for headers in {}, {"range": "bytes=1-"}:
                     refused = await visitor.ask("GET", f"{limited}?download", **headers)
                     assert refused.status == 503

@@ -23,7 +23,7 @@ def test_a_mirror_accepts_and_issues_temporary_keys(tmp_path, expected_logs):
                 await sites.must_be_equal()
                 second = await there.assume()
                 assert await first.buckets() == await second.buckets() == ["one"]
-                await parent.gateway.parts._key_ring.remove(parent.access_key)
+                await parent.gateway.parts.key_ring.remove(parent.access_key)
                 await sites.must_be_equal()
                 assert await second.tries("GET", "/") == "InvalidAccessKeyId"
 

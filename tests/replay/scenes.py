@@ -633,7 +633,7 @@ async def no_part_of_a_refused_write_is_committed(s):
 
     async def commit_all_the_time():
         while True:
-            await file._state._writes._commit()
+            await file.state.writes._commit()
             await s.clock.sleep(0.5)
 
     async with trio.open_nursery() as nursery:

@@ -114,7 +114,7 @@ def test_the_end_comes_after_the_bytes(place: Place, kind: str) -> None:
 def test_bytes_in_the_clear_end_it(place: Place, kind: str) -> None:
     async def main(env: Env) -> None:
         async with encrypted(env, kind) as (near, far):
-            await send_all(near._stream, [b"not a record of TLS"])
+            await send_all(near.stream, [b"not a record of TLS"])
             await far.wait_readable()
             with pytest.raises(OSError, match=r"(?i)wrong version|record"):
                 await recv_exactly(far, memoryview(bytearray(1)))
@@ -143,7 +143,7 @@ def test_close_notify_is_the_end_and_is_answered(place: Place, kind: str) -> Non
             await send_all(near, [b"last"])
             with pytest.raises(ssl.SSLWantReadError):
                 near._tls.unwrap()
-            await send_all(near._stream, [near._outgoing.read()])
+            await send_all(near.stream, [near._outgoing.read()])
             await recv_exactly(far, memoryview(bytearray(4)))
             with env.clock.move_on_after(10), pytest.raises(EOFError):
                 await recv_exactly(far, memoryview(bytearray(1)))

@@ -81,7 +81,7 @@ def test_a_damaged_record_ends_the_stream_and_gives_no_wrong_byte(kind, seeds) -
         content, got = random.randbytes(random.choice(SIZES)), bytearray()
         async with encrypted(RealEnv("a"), kind) as (near, far), trio.open_nursery() as nursery:
             near._encrypt(memoryview(content))
-            nursery.start_soon(send, near._stream, damaged(near._outgoing.read(), random))
+            nursery.start_soon(send, near.stream, damaged(near._outgoing.read(), random))
             with pytest.raises((OSError, EOFError)):
                 await receive(far, random, got, len(content))
             nursery.cancel_scope.cancel()

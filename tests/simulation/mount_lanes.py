@@ -237,8 +237,8 @@ class Kernel:
         return self._results.pop(raw)
 
     def _reply(self, raw, data):
-        state = self._files[raw]._state
-        leases = state._shared.leases
+        state = self._files[raw].state
+        leases = state.shared.leases
         if not (leases.knows(state.inode) and state.is_clean) or leases.is_writing(state.inode):
             raise Violation("lanes.grants", f"a lane answers for inode {state.inode} without one")
         self._results[raw] = data
@@ -269,7 +269,7 @@ class MountedClients:
         shared.nursery.start_soon(kernel.granter.watch)
 
     async def _read(self, original, file, offset, length_bytes):
-        kernel = self._kernels.get(file._state._shared.env)
+        kernel = self._kernels.get(file.state.shared.env)
         if kernel and (data := await kernel.read_on_lane(file, offset, length_bytes)):
             self._reach["lanes.mount_reads"] += 1
             return data
@@ -278,13 +278,13 @@ class MountedClients:
 
     async def _read_again(self, kernel, file, offset, data):
         """Most workloads open a file for one long read. So lanes replace some of its blocks."""
-        state = file._state
-        before = state.history.version, state._invalidations
+        state = file.state
+        before = state.history.version, state.invalidations
         starts = range(0, len(data), BLOCK_BYTES)
         for start in starts[:: 1 + len(starts) // PIECES_MAX]:
             length_bytes = min(BLOCK_BYTES, len(data) - start)
             piece = await kernel.read_on_lane(file, offset + start, length_bytes)
-            if piece and before == (state.history.version, state._invalidations):
+            if piece and before == (state.history.version, state.invalidations):
                 self._reach["lanes.mount_reads"] += 1
                 data[start : start + length_bytes] = piece
         return bytes(data)

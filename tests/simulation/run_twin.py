@@ -104,7 +104,7 @@ def offer(file: OpenFile, *writes: tuple[int, bytes], each_s: float = 0.0) -> in
 
     After each answer `each_s` pass on the client's clock.
     """
-    writer, clock = Writer(file.inode, 1, os.O_WRONLY, 0, 0), file._state._shared.env.clock
+    writer, clock = Writer(file.inode, 1, os.O_WRONLY, 0, 0), file.state.shared.env.clock
     replies: list[bytes] = []
 
     def reply(message: bytes) -> None:

@@ -249,7 +249,7 @@ def test_a_write_without_a_note_leaves_no_difference(tmp_path: Path) -> None:
 def test_a_commit_waits_for_all_answers(tmp_path: Path) -> None:
     async def main(db: Database) -> None:
         await db.write_in_part()
-        db.begin(db.file._state._writes._commit)  # of a flush that began before that write
+        db.begin(db.file.state.writes._commit)  # of a flush that began before that write
         await db.clock.sleep(1.0)
         db.world.crash("writer")
         await db.check(may_lack_last=True)
@@ -314,7 +314,7 @@ def test_the_chain_comes_first_after_a_lost_write_and_after_a_resync(tmp_path: P
         resync, old = db.cluster.leadership().resync, db.location()
         resync.doubt(old.handle, old.version)
         assert await resync.until_resynced((old.handle,), 1.0)
-        locations = db.file._state._locations
+        locations = db.file.state.locations
         assert await locations.refetch(locations.known(0))  # as a read would
         assert not await db.write(b"one")
         assert await db.write(b"two")
@@ -457,7 +457,7 @@ def test_frozen_chunks_and_borrowed_blocks_are_copied_first(tmp_path: Path) -> N
     async def main(db: Database) -> None:
         frozen = await db.in_snapshot(await take(db.reader, b"s"))
         await db.clock.sleep(0.1)
-        await db.file._state._locations.for_read(0)  # as a read would
+        await db.file.state.locations.for_read(0)  # as a read would
         await db.write(b"new")
         assert await db.on_replicas(frozen) == [b"old"] * 3
         assert await db.warm_up()

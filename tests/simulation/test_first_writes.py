@@ -285,7 +285,7 @@ def test_a_copy_commits_no_size_before_earlier_writes_have_arrived(tmp_path: Pat
         s.doors.fault = lambda _, m: BUSY if getattr(m, "handle", 0) == stuck else None
         await file.write(50, LINE)
         await file.write(end, LINE)
-        file._state.send_all()
+        file.state.send_all()
         await s.clock.sleep(0.2)
         s.doors.refuse(BUSY)
         assert old.committed().size_bytes == end
@@ -380,7 +380,7 @@ def test_no_part_of_a_divided_message_has_the_end_of_the_file(tmp_path: Path) ->
             await old.write(5)
         for block in (0, 2, 4, 10):
             await old.file.write(CHUNK_BYTES + block * B, LINE)
-        assert old.file._state._writes.has_deferred_size
+        assert old.file.state.writes.has_deferred_size
         await old.write()
         assert not any(isinstance(m, WriteChunk) and m.note for _, m in old.s.doors.asked)
 

@@ -24,7 +24,7 @@ DATA = content(1, 100_000)
 async def fresh_file(p: Packs):
     """Return an open file, and the location of its first chunk, which is not written yet."""
     file = await create(p.client)
-    location = await file._state._locations.for_write(0)
+    location = await file.state.locations.for_write(0)
     await p.client.commit()
     return file, location
 
@@ -114,7 +114,7 @@ def test_a_server_that_returns_without_a_copy_brings_no_old_replica(tmp_path, ex
 
         async def send(start: int, stop: int) -> None:
             await file.write(start, DATA[start:stop])
-            file._state.send_all()  # without a commit, so the chunk stays fresh
+            file.state.send_all()  # without a commit, so the chunk stays fresh
             await p.world.clock.sleep(0.2)
 
         async def note(original, steps, chunk, servers):
@@ -122,7 +122,7 @@ def test_a_server_that_returns_without_a_copy_brings_no_old_replica(tmp_path, ex
             return await original(steps, chunk, servers)
 
         await send(0, 50_000)
-        await file._state._locations.drop(location, (away,))
+        await file.state.locations.drop(location, (away,))
         await send(50_000, len(DATA))
         with Taps() as taps:
             taps.around(RepairSteps, "_commit", note)
@@ -162,7 +162,7 @@ def test_no_member_leaves_after_a_missed_fence(tmp_path, expected_logs):
                 return await original(steps, chunk)
             missed.append(chunk)
             await file.write(0, DATA)  # to the old set; its commit is yet to come
-            file._state.send_all()
+            file.state.send_all()
             await p.world.clock.sleep(0.1)
             raise Failure(Code.TIMEOUT, "no answer")
 

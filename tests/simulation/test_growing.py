@@ -31,7 +31,7 @@ async def writes_and_never_commits(
         file = await open_named(client, b"file")
         await file.write(len(SYNCED), content(2, 1_000_000))
         client.send_all()
-        while client._files[file.inode]._writes._dirty:
+        while client.file_states[file.inode].writes._dirty:
             await cluster.world.clock.sleep(0.01)
         task_status.started("doomed")
         await trio.sleep_forever()

@@ -180,7 +180,7 @@ async def test_a_stale_handle_gets_no_grant(s):
     await s.grant()
     of_removed = replace(s.file.attributes, clones=s.file.attributes.clones + 1)
     for attributes, is_granted in ((s.file.attributes, True), (of_removed, False)):
-        handle = SnapshotFile(s.file._state, attributes, ROOT, unchanged=True, write=False)
+        handle = SnapshotFile(s.file.state, attributes, ROOT, unchanged=True, write=False)
         assert bool(handle.settled()) == is_granted
     s.client.lose_files(())
     await s.client.open_file(s.file.inode, ROOT, write=False)  # which shares the file's history
@@ -191,8 +191,8 @@ async def test_a_stale_handle_gets_no_grant(s):
 async def test_a_grant_covers_only_bytes_of_the_file(s):
     """The replica has valid bytes in each case, as a writer that died may leave them."""
     await s.grant()
-    state = s.file._state
-    known, row = state._locations._known, s.client.shared.leases.held._inodes[s.file.inode]
+    state = s.file.state
+    known, row = state.locations._known, s.client.shared.leases.held._inodes[s.file.inode]
     location, attributes = known[0], row.shown
 
     async def is_granted():
@@ -206,7 +206,7 @@ async def test_a_grant_covers_only_bytes_of_the_file(s):
     assert not await is_granted()
     row.shown = attributes
     assert await is_granted()
-    state._small._learn(b"inline")
+    state.small._learn(b"inline")
     assert not await is_granted()
 
 
@@ -218,7 +218,7 @@ async def test_lanes_read_packs_and_overlays(s):
     await s.other.overwrite(b"f", HIGH, NEW)
     await s.grant()
     await s.grant()
-    assert s.file._state._locations.known(0).bases
+    assert s.file.state.locations.known(0).bases
     assert await s.on_lane(HIGH - 1, 2) is None
     await s.kernel.clock.sleep(granting.REUSE_S)
     s.kernel.round_trip_s = pool.FAR_S

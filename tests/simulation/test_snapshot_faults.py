@@ -123,7 +123,7 @@ def test_a_copy_keeps_its_holes_though_the_chunk_has_a_new_version(
             file = await written(client)
             await take(s)
             await s.clock.sleep(0.1)
-            await file._state._locations.for_read(0)  # as a reader does
+            await file.state.locations.for_read(0)  # as a reader does
             [chunk] = (await client.chunk_map(file.inode, 0, 1)).chunks
             s.cluster.leadership().resync.doubt(chunk.handle, chunk.version)
             await s.clock.sleep(1.0)
@@ -146,7 +146,7 @@ def test_a_location_that_was_told_before_a_snapshot_is_not_believed_after_it(
     async def main(s: Scene) -> None:
         async with s.mount() as client:
             file = await written(client)
-            locations, not_now = file._state._locations, Failure(Code.UNAVAILABLE, "not now")
+            locations, not_now = file.state.locations, Failure(Code.UNAVAILABLE, "not now")
             location = await locations.for_read(0)
             assert location is not None
             async with trio.open_nursery() as nursery:

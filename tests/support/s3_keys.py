@@ -96,7 +96,7 @@ class Holder:
 async def new_key(gateway: Gateway, uid: int, **limits: object) -> Holder:
     parts = gateway.parts
     key = Key("", uid, uid, created_ns=parts.env.clock.wall_ns())
-    return Holder(gateway, await parts._key_ring.create(key, Limits(**limits)), key.secret)
+    return Holder(gateway, await parts.key_ring.create(key, Limits(**limits)), key.secret)
 
 
 def set_clock_ahead(monkeypatch, gateway: Gateway, seconds: int) -> None:

@@ -22,7 +22,7 @@ from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._rates import LIMIT_MAX, UNLIMITED, RateLimiter, Rates
 from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store.buckets import _CACHE_SETTING, Buckets
+from dfs.gateway.s3.store.buckets import CACHE_SETTING, Buckets
 from dfs.http._caching import CACHE_MAX_S, CACHE_MIN_S
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -169,8 +169,8 @@ async def limit_link(
     if any(changes.values()):
         changes["cache_s"] = 0
     if changes:
-        await registry.shares._set_terms(link, **changes)
-    terms = await registry.shares._terms_of(link)
+        await registry.shares.set_terms(link, **changes)
+    terms = await registry.shares.terms_of(link)
     text = f"link {id}: downloads {terms.count_text}, {_text(terms.rates)}"
     output.result(terms.as_json(), [text], as_json)
 
@@ -218,12 +218,12 @@ async def cache_bucket(
         bucket = await buckets.find(name)
         if time is not None:
             limits = CacheLimits(session.env, session.client)
-            old_s = bucket.settings.get(_CACHE_SETTING, 0)
+            old_s = bucket.settings.get(CACHE_SETTING, 0)
             await limits.note_shortened(bucket.directory, old_s=old_s, new_s=int(time))
-            setting = {_CACHE_SETTING: int(time)}
+            setting = {CACHE_SETTING: int(time)}
             bucket = await buckets.change(name, lambda one: one.settings.update(setting))
     except S3Error as error:
         raise refusal(f"{error.message}: `dfs s3 bucket list` shows all") from None
-    cache_s = bucket.settings.get(_CACHE_SETTING, 0)
+    cache_s = bucket.settings.get(CACHE_SETTING, 0)
     how_long = f"for {cache_s} s" if cache_s else "as their own Cache-Control says"
     output.result({"cache_s": cache_s}, [f"{name}: public objects are cached {how_long}"], as_json)

@@ -53,7 +53,7 @@ class Checks:
     """Runs checks of one cluster."""
 
     def __init__(self, env: Env, client: Client) -> None:
-        self._env, self._client = env, client
+        self._env, self.client = env, client
 
     async def check(self, watch: Watch, *, deep: bool, inode: int) -> Checked:
         """Run one check from beginning to end. Raises Failure if that is impossible."""
@@ -67,13 +67,13 @@ class Checks:
 
     async def _check(self, watch: Watch, *, deep: bool, inode: int) -> Checked:
         number = int.from_bytes(self._env.random.token(_NUMBER_BYTES)) >> 1
-        await self._client.cluster_call(StartCheck(number, deep, inode))
+        await self.client.cluster_call(StartCheck(number, deep, inode))
         return await self._follow(number, [], watch)
 
     async def _follow(self, number: int, findings: list[Finding], watch: Watch) -> Checked:
         while True:
             message = FollowCheck(number, len(findings))
-            progress = await self._client.cluster_call(message, CheckProgress)
+            progress = await self.client.cluster_call(message, CheckProgress)
             findings += progress.findings
             watch(progress)
             if progress.finished:
@@ -83,7 +83,7 @@ class Checks:
         """Keep a finished check at the leader, until cancelled."""
         while True:
             message = FollowCheck(checked.number, len(checked.findings))
-            await self._client.cluster_call(message)
+            await self.client.cluster_call(message)
             await self._env.clock.sleep(KEEP_S)
 
     async def repair(
@@ -91,7 +91,7 @@ class Checks:
     ) -> list[Finding]:
         """Repair these findings. Returns findings about those that could not be repaired."""
         numbers = tuple(f.number for f in findings)
-        await self._client.cluster_call(MendFindings(checked.number, numbers))
+        await self.client.cluster_call(MendFindings(checked.number, numbers))
         known = len(checked.findings)
         after = await self._follow(checked.number, list(checked.findings), watch)
         return after.findings[known:]

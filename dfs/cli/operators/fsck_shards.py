@@ -29,7 +29,7 @@ class ShardChecks(Checks):
         self._known = known
 
     async def check(self, watch: Watch, *, deep: bool, inode: int) -> Checked:
-        checked, shard = await super().check(watch, deep=deep, inode=inode), self._client
+        checked, shard = await super().check(watch, deep=deep, inode=inode), self.client
         checked.findings = [
             replace(_named(one, shard), path=await self._known.path(shard, one.path, one.inode))
             for one in checked.findings

@@ -115,7 +115,7 @@ async def _as_dict(session: CommandSession, registry: Registry, share: Share) ->
         "permission": share.permission,
         "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
         "path": os.fsdecode(await finder.path_of(await rights.top_of(share))) or None,
-        **(await registry.shares._terms_of(share)).as_json(),
+        **(await registry.shares.terms_of(share)).as_json(),
     }
 
 

@@ -280,7 +280,7 @@ class ChunkLocations:
         ):  # a snapshot may have frozen the chunk since that answer
             return await self.refetch(old)
         if self.is_current(old):
-            self._take(answer, old.index, 1)
+            self.take_answer(answer, old.index, 1)
         return not self.is_current(old)
 
     async def move_away(self, old: ChunkLocation, full: tuple[int, ...]) -> None:
@@ -293,7 +293,7 @@ class ChunkLocations:
         async with self._asking:
             answer = await self._shared.sessions.perform(operation, session=session)
             self.changes += 1
-            self._take(answer, operation.index, 1)
+            self.take_answer(answer, operation.index, 1)
             self._made[operation.index] = operation.handle
 
     async def _fetch(self, index: int, count: int) -> None:
@@ -302,7 +302,7 @@ class ChunkLocations:
             invalidations = self._invalidations
             await self._shared.sessions.commits.drained()  # or the masters lack what was done here
             answer = await self._shared.leader.call(GetChunks(self.inode, index, count), ChunkMap)
-        self._take(answer, index, count)
+        self.take_answer(answer, index, count)
 
     async def _allocate(self, index: int) -> ChunkLocation:
         avoid = self._shared.servers.to_avoid()
@@ -313,7 +313,7 @@ class ChunkLocations:
             if location := self._known[index]:
                 return location
         operation = AllocateChunks(self.inode, index, 1, avoid, key_class=self.key_class)
-        self._take(await self._shared.sessions.perform(operation), index, 1)
+        self.take_answer(await self._shared.sessions.perform(operation), index, 1)
         location = self._known[index]
         if location is None:
             raise Failure(Code.BAD_MESSAGE, f"inode {self.inode}: chunk {index} was not allocated")
@@ -353,7 +353,7 @@ class ChunkLocations:
         self._made[index] = location.handle
         return location
 
-    def _take(self, answer: object, first: int, count: int) -> None:
+    def take_answer(self, answer: object, first: int, count: int) -> None:
         """Learn a range of chunks from the masters' answer, which may be older than our reports.
 
         A truncation that was carried out here is not pending any more, unless the replicas have

@@ -40,43 +40,43 @@ class KnownFile:
     def __init__(
         self, shared: Shared, attributes: Attributes, history: History, *, created: bool = False
     ) -> None:
-        self._shared = shared
+        self.shared = shared
         self.inode = attributes.inode
         self.quota = attributes.quota  # against which the file counts, as far as is known
         self.is_nameless = not attributes.nlink  # likewise
-        self._invalidations = 0  # raised when data that was read may not be the file's any more
+        self.invalidations = 0  # raised when data that was read may not be the file's any more
         self._clones = attributes.clones
         self.storage_class = attributes.storage_class
         self.history = history
         self.lost: Failure | None = None
         self.successor: Self | None = None  # has its handles, since a mount's session has ended
         self.place = shared.leases.held.place_of(self.inode)  # only a hint
-        self._appending = Lock()  # held from an append's look at the file's end to its write
-        self._writing_small = Lock()  # held while it is decided whether the file stays a row
+        self.appending = Lock()  # held from an append's look at the file's end to its write
+        self.writing_small = Lock()  # held while it is decided whether the file stays a row
         self._blocks_touched = 0  # of a file with holes, at most, since all was committed
-        self._locations = ChunkLocations(
+        self.locations = ChunkLocations(
             shared, self.inode, attributes.size_bytes, self.storage_class
         )
         # After a commit the file is in chunks, whatever the masters were asked before it.
-        self._writes = WriteBack(
+        self.writes = WriteBack(
             shared,
             self.inode,
-            self._locations,
+            self.locations,
             history,
-            on_committed=lambda: self._small.outgrow(self.errors.count),
+            on_committed=lambda: self.small.outgrow(self.errors.count),
             on_lost=self._has_lost,
-            on_sent=lambda packet: self._reader.sent(packet),
+            on_sent=lambda packet: self.reader.sent(packet),
         )
-        self._reader = FileReader(shared, self.inode, self._locations, self._writes.overlay)
-        self._small = SmallFile(shared, self.inode, self._writes.make_part, is_new=created)
-        self._small.is_secret = key_of(self.storage_class) > 0
+        self.reader = FileReader(shared, self.inode, self.locations, self.writes.overlay)
+        self.small = SmallFile(shared, self.inode, self.writes.make_part, is_new=created)
+        self.small.is_secret = key_of(self.storage_class) > 0
         # The number of write errors when the chunks were last known to hold nothing beyond the
         # file's end but what was written here; -1 for never.
         self._tail_clean_at = self.errors.count if created else -1
 
     @property
     def limits(self) -> ClientLimits:
-        return self._shared.limits
+        return self.shared.limits
 
     @property
     def errors(self) -> WriteErrors:
@@ -111,12 +111,12 @@ class KnownFile:
                     file._raise_if_gone(failure)
                     raise
             file = file.successor
-            await self._shared.until_recovered()
+            await self.shared.until_recovered()
 
     @property
     def is_ours(self) -> bool:
         """Whether this client owns the file, and so may answer for it."""
-        return self._shared.leases.is_ours(self.inode)
+        return self.shared.leases.is_ours(self.inode)
 
     @property
     def closes_at_once(self) -> bool:
@@ -124,21 +124,21 @@ class KnownFile:
 
         Nobody else can look at the file then without asking this client.
         """
-        return self.is_ours and not self._shared.sync
+        return self.is_ours and not self.shared.sync
 
     @property
     def is_clean(self) -> bool:
         """Whether nothing is left to be written."""
-        return self._writes.is_clean
+        return self.writes.is_clean
 
     @property
     def needs_flush(self) -> bool:
         """Whether others would miss a write if this client fell silent now."""
-        return not (self._writes.is_clean or self._writes.is_recoverable)
+        return not (self.writes.is_clean or self.writes.is_recoverable)
 
-    async def _look(self) -> Attributes:
+    async def look(self) -> Attributes:
         """Return the inode's row as it is now. Invalidates data that other clients have changed."""
-        leases = self._shared.leases
+        leases = self.shared.leases
         row = leases.attributes(self.inode)
         if row is None:
             # An inode without a name is leased only to its owner.
@@ -146,16 +146,16 @@ class KnownFile:
         self.learn(row)
         return row
 
-    def _look_at_once(self) -> Attributes | None:
-        """Like `_look`, but None if that would have to wait or to invalidate anything."""
-        row = self._shared.leases.attributes(self.inode)
+    def look_at_once(self) -> Attributes | None:
+        """Like `look`, but None if that would have to wait or to invalidate anything."""
+        row = self.shared.leases.attributes(self.inode)
         if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
             return None
         return row if row.storage_class == self.storage_class else None
 
     async def _ask(self, wanted: Wanted) -> Attributes:
         """Ask the masters for the row."""
-        shared, question = self._shared, partial(queries.attributes, inode=self.inode)
+        shared, question = self.shared, partial(queries.attributes, inode=self.inode)
         try:
             row = await shared.rows.ask(question, wanted)
         except Failure as failure:
@@ -175,7 +175,7 @@ class KnownFile:
 
     async def must_be_in(self, snapshot: int) -> None:
         """Raise ESTALE unless the file is still one of that snapshot."""
-        if (await self._look()).clones != snapshot:
+        if (await self.look()).clones != snapshot:
             raise self._snapshot_is_gone()
 
     def _snapshot_is_gone(self) -> Failure:
@@ -185,98 +185,98 @@ class KnownFile:
     @property
     def known_size_bytes(self) -> int:
         """The size that the file had when this client last looked at it or changed it."""
-        return max(self._locations.committed_bytes, self._writes.end)
+        return max(self.locations.committed_bytes, self.writes.end)
 
     async def size(self) -> int:
         """Return the file's size as a reader here sees it."""
-        return max((await self._look()).size_bytes, self._writes.end)
+        return max((await self.look()).size_bytes, self.writes.end)
 
     def learn(self, row: Attributes) -> bool:
         """Take note of the inode's row; whether the data is still what was known here."""
         self.quota, self.is_nameless = row.quota, not row.nlink
         if self._clones != row.clones:
             self._clones = row.clones
-            self._locations.invalidate()  # the chunks are shared now
-            self._small.invalidate()  # or they have replaced its row
+            self.locations.invalidate()  # the chunks are shared now
+            self.small.invalidate()  # or they have replaced its row
         if self.storage_class != row.storage_class:
             self.storage_class = row.storage_class
-            self._small.is_secret = key_of(row.storage_class) > 0
-            if self._shared.disk_cache:
-                self._locations.invalidate()  # they say whether the class has a key
+            self.small.is_secret = key_of(row.storage_class) > 0
+            if self.shared.disk_cache:
+                self.locations.invalidate()  # they say whether the class has a key
         history = self.history
         if history.version == row.data_version:
             return True
-        if not self._shared.leases.valid():
+        if not self.shared.leases.valid():
             history.note_lapse()
         history.overtaken += history.lapsed_version not in (None, row.data_version)
         history.lapsed_version = None
         self.history.others_synced = not row.size_bytes
-        self._locations.committed_bytes = row.size_bytes
-        self._invalidate_all()
+        self.locations.committed_bytes = row.size_bytes
+        self.invalidate_all()
         self.history.version = None if self._may_be_replaced(row) else row.data_version
         return False
 
     def _may_be_replaced(self, row: Attributes) -> bool:
         """A mirror's next round may bring other bytes of the same version. Only a recall tells."""
-        is_at_mirror = self._shared.sessions.serves_until_ns > 0 and not is_history(self.inode)
-        return is_at_mirror and row.nlink > 0 and not self._shared.leases.knows(self.inode)
+        is_at_mirror = self.shared.sessions.serves_until_ns > 0 and not is_history(self.inode)
+        return is_at_mirror and row.nlink > 0 and not self.shared.leases.knows(self.inode)
 
     def invalidate_chunks(self) -> None:
         """The file's data is the same, but its chunks may be shared now."""
-        self._locations.invalidate()
+        self.locations.invalidate()
 
-    def _invalidate(self) -> None:
-        self._small.invalidate()
-        self._locations.invalidate()
+    def invalidate(self) -> None:
+        self.small.invalidate()
+        self.locations.invalidate()
         self._has_lost()
 
     def _has_lost(self) -> None:
         """Drop cached data, which may not be the file's any more."""
-        self._reader.invalidate()
-        self._invalidations += 1
+        self.reader.invalidate()
+        self.invalidations += 1
 
-    def _invalidate_all(self) -> None:
+    def invalidate_all(self) -> None:
         """Invalidate all of the file's data: other clients may have changed it."""
         self.history.version, self._tail_clean_at = None, -1
-        self._invalidate()
+        self.invalidate()
 
     def shown(self, row: Attributes) -> Attributes:
         """Return the inode as programs here see it: its row, and writes that are not in it yet."""
         self.learn(row)
-        end = self._writes.end
+        end = self.writes.end
         if not end:
             return row
-        writer = self._writes.caller
+        writer = self.writes.caller
         lost = bits_lost_by_change(row, writer) if writer.uid else 0
         return msgspec.structs.replace(
             row,
-            allocated_bytes=row.allocated_bytes + self._writes.new_bytes(row.size_bytes),
+            allocated_bytes=row.allocated_bytes + self.writes.new_bytes(row.size_bytes),
             mode=row.mode & ~lost,
             size_bytes=max(row.size_bytes, end),
-            mtime_ns=self._writes.mtime_ns,
-            ctime_ns=max(row.ctime_ns, self._writes.written_ns),
+            mtime_ns=self.writes.mtime_ns,
+            ctime_ns=max(row.ctime_ns, self.writes.written_ns),
         )
 
-    async def _load_small(self) -> bytes | None:
+    async def load_small(self) -> bytes | None:
         """Return the file's bytes if the masters keep them and none are being moved to chunks."""
-        if not self._writes.is_clean:
+        if not self.writes.is_clean:
             return None
-        self._small.doubt(self.errors.count)
-        small = await self._small.load()
-        if small is None and self._writes.is_clean:  # if a move failed, another client has moved it
-            self._writes.move(has_bytes=False)
+        self.small.doubt(self.errors.count)
+        small = await self.small.load()
+        if small is None and self.writes.is_clean:  # if a move failed, another client has moved it
+            self.writes.move(has_bytes=False)
         return small
 
     def ends_at(self, offset: int) -> bool:
         """Whether an append would go there now, as far as that is known without waiting."""
-        row = None if self._appending.locked() else self._look_at_once()
-        return row is not None and offset == max(row.size_bytes, self._writes.end)
+        row = None if self.appending.locked() else self.look_at_once()
+        return row is not None and offset == max(row.size_bytes, self.writes.end)
 
     def clean_version(self) -> int | None:
         """The `data_version`, if no chunk has bytes beyond the file's end; else None."""
-        is_clean = self._tail_is_clean and self.is_clean and self.lost is None
+        is_clean = self.tail_is_clean and self.is_clean and self.lost is None
         return self.history.version if is_clean else None
 
     @property
-    def _tail_is_clean(self) -> bool:
+    def tail_is_clean(self) -> bool:
         return self._tail_clean_at == self.errors.count

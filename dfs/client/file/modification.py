@@ -54,84 +54,81 @@ class ChangingFile(KnownFile):
         await self._until_answered(partial(self._begin_write, caller))
         try:
             stop = offset + len(data)
-            announces = self._shared.sizes.is_followed(self.inode) and stop > await self.size()
+            announces = self.shared.sizes.is_followed(self.inode) and stop > await self.size()
             await self._write(offset, data, caller)
         finally:
-            self._shared.leases.end_write(self.inode)
+            self.shared.leases.end_write(self.inode)
         if announces and len(data):
             await self.announce_size(stop)
 
     async def announce_size(self, size_bytes: int) -> None:
         """The file is at least so long now: see `dfs.client.file.sizes`."""
-        await self._shared.sizes.announce(self.inode, size_bytes)
+        await self.shared.sizes.announce(self.inode, size_bytes)
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials, appends: bool) -> bool:
         """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
-        leases, journal = self._shared.leases, self._writes.session.journal
+        leases, journal = self.shared.leases, self.writes.session.journal
         if (journal and not journal.free_bytes) or not leases.begin_write(self.inode):
             return False
         try:
-            if self._writes.is_clean:
+            if self.writes.is_clean:
                 return self._write_small_at_once(offset, data, caller, appends)
-            slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
-            row = self._look_at_once()
+            slot, stop = self.shared.grid.slot_at(offset), offset + len(data)
+            row = self.look_at_once()
             start_max, stop_max = self._simple_range(row)
             if row is None or offset > start_max or not offset < stop <= stop_max:
                 return False
-            if (
-                stop > self._shared.grid.bounds(slot)[1]
-                or len(data) > self._shared.credit.left_bytes
-            ):
+            if stop > self.shared.grid.bounds(slot)[1] or len(data) > self.shared.credit.left_bytes:
                 return False
             if row.quota and not self._reserve_at_once(row, offset, len(data)):
                 return False
-            if not self._writes.put_at_once(slot, offset, data, caller):
+            if not self.writes.put_at_once(slot, offset, data, caller):
                 return False
             if journal:
-                self._writes.note_whole(
+                self.writes.note_whole(
                     self._enter(_entry(self.inode, offset, data, caller, appends))
                 )
         finally:
             leases.end_write(self.inode)
-        self._reader.written(slot, offset, stop)
-        self._shared.credit.spend(len(data))
-        self._shared.meter.written_bytes += len(data)
+        self.reader.written(slot, offset, stop)
+        self.shared.credit.spend(len(data))
+        self.shared.meter.written_bytes += len(data)
         return True
 
     def _write_small_at_once(
         self, offset: int, data: Buffer, caller: Credentials, appends: bool
     ) -> bool:
-        row = self._look_at_once()
+        row = self.look_at_once()
         if row is None or row.flags or not len(data):
             return False
-        if self._writing_small.locked() or self._writes.expected:
+        if self.writing_small.locked() or self.writes.expected:
             return False
-        if offset + len(data) > row.size_bytes and self._shared.sizes.is_needed(self.inode):
+        if offset + len(data) > row.size_bytes and self.shared.sizes.is_needed(self.inode):
             return False
-        make_part = self._writes.make_part_at_once
-        if not self._small.write_at_once(offset, data, row.size_bytes, caller, make_part):
+        make_part = self.writes.make_part_at_once
+        if not self.small.write_at_once(offset, data, row.size_bytes, caller, make_part):
             return False
         self._enter_queued(_entry(self.inode, offset, data, caller, appends))
-        self._shared.meter.written_bytes += len(data)
+        self.shared.meter.written_bytes += len(data)
         return True
 
     def save_aside(self, offset: int, data: Buffer, caller: Credentials) -> None:
         """Have a mount save a write in a rescue folder."""
-        assert self._shared.recovery is not None
+        assert self.shared.recovery is not None
         write = _entry(self.inode, offset, data, caller, False)
-        self._shared.recovery.save_aside(write, self._origin())
+        self.shared.recovery.save_aside(write, self._origin())
 
     def _origin(self) -> Origin:
-        if (place := self._shared.leases.held.place_of(self.inode))[0]:
+        if (place := self.shared.leases.held.place_of(self.inode))[0]:
             self.place = place
         return Origin(*self.place, self.storage_class)
 
     def _enter(self, write: Write) -> Write:
         """Put a write into the journal, which the session has (J6)."""
-        session = self._writes.session
+        session = self.writes.session
         assert session.journal is not None
         write.after = session.commits.added
-        row = self._shared.leases.held.inode(self.inode)
+        row = self.shared.leases.held.inode(self.inode)
         version, is_nameless = self.history.version, self.is_nameless
         if row is not None:
             version, is_nameless = row.data_version, not row.nlink
@@ -140,13 +137,13 @@ class ChangingFile(KnownFile):
 
     def _enter_queued(self, write: Write) -> None:
         """The same for a call whose effect is all in the commit queue, or committed."""
-        session = self._writes.session
-        if session.journal is not None and self._shared.leases.is_dirty(self.inode):
+        session = self.writes.session
+        if session.journal is not None and self.shared.leases.is_dirty(self.inode):
             session.journal.cover(self._enter(write), session.commits.added)
 
     def write_run(self, run: Run, caller: Credentials) -> bool:
         """See `OpenFile.write_run`."""
-        shared = self._shared
+        shared = self.shared
         if not shared.leases.begin_write(self.inode):
             return False
         try:
@@ -160,13 +157,13 @@ class ChangingFile(KnownFile):
                 shared.credit.spend(len(data))
                 for slot, start, stop in shared.grid.pieces(offset, offset + len(data)):
                     parts.append((slot, start, data[start - offset : stop - offset]))
-                    self._reader.written(slot, start, stop)
+                    self.reader.written(slot, start, stop)
             if parts:
-                self._writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
-                for offset, data in pieces if self._writes.session.journal else ():
-                    self._writes.note_whole(self._enter(_entry(self.inode, offset, data, caller)))
+                self.writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
+                for offset, data in pieces if self.writes.session.journal else ():
+                    self.writes.note_whole(self._enter(_entry(self.inode, offset, data, caller)))
                 if self.quota and (row := shared.leases.held.inode(self.inode)):
-                    grows = _in_stat_blocks(max(0, self._writes.end - row.size_bytes))
+                    grows = _in_stat_blocks(max(0, self.writes.end - row.size_bytes))
                     shared.quotas.reserve_at_once(self.inode, self.quota, grows)
             return True
         finally:
@@ -174,8 +171,8 @@ class ChangingFile(KnownFile):
 
     def _run_limits(self) -> RunLimits | None:
         """None also with set-id bits: they depend on more than a run knows of callers."""
-        shared, row = self._shared, self._look_at_once()
-        if row is None or row.mode & SET_ID_BITS or self._writes.is_paused:
+        shared, row = self.shared, self.look_at_once()
+        if row is None or row.mode & SET_ID_BITS or self.writes.is_paused:
             return None
         start_max, stop_max = self._simple_range(row)
         if not stop_max:
@@ -185,12 +182,12 @@ class ChangingFile(KnownFile):
             if row.allocated_bytes < row.size_bytes or self._blocks_touched:
                 return None
             available = shared.quotas.available(self.inode, row.quota)
-            start_max = max(row.size_bytes, self._writes.end)
+            start_max = max(row.size_bytes, self.writes.end)
             stop_max = min(stop_max, row.size_bytes + available - available % BLOCK_BYTES_OF_STAT)
             if stop_max < start_max:
                 return None
         until_s = shared.env.clock.boottime() + min(RUN_S, shared.leases.left_s())
-        free_bytes, journal = shared.dirty_budget.free_bytes, self._writes.session.journal
+        free_bytes, journal = shared.dirty_budget.free_bytes, self.writes.session.journal
         if journal:
             free_bytes = int(min(free_bytes, journal.free_bytes, shared.credit.left_bytes))
         return RunLimits(start_max, stop_max, free_bytes, until_s)
@@ -201,14 +198,14 @@ class ChangingFile(KnownFile):
         It goes to chunks, and needs no check for a gap. Nor does it give the file a size that
         has to be announced.
         """
-        end = self._writes.end
-        if row is None or not end or row.flags or self._writing_small.locked():
+        end = self.writes.end
+        if row is None or not end or row.flags or self.writing_small.locked():
             return 0, 0
         if self._has_new_key:
             return 0, 0
         size = max(row.size_bytes, end)
-        start_max = FILE_MAX_BYTES if self._tail_is_clean else size
-        return start_max, size if self._shared.sizes.is_needed(self.inode) else FILE_MAX_BYTES
+        start_max = FILE_MAX_BYTES if self.tail_is_clean else size
+        return start_max, size if self.shared.sizes.is_needed(self.inode) else FILE_MAX_BYTES
 
     async def append(
         self, data: Buffer, caller: Credentials, before: Callable[[int], None] | None = None
@@ -216,53 +213,53 @@ class ChangingFile(KnownFile):
         """See `OpenFile.append`."""
         await self._until_answered(partial(self._begin_write, caller))
         try:
-            async with self._appending:
+            async with self.appending:
                 offset = await self._until_answered(self.size)
                 if before:
                     before(offset)
                 await self._write(offset, data, caller, appends=True)
         finally:
-            self._shared.leases.end_write(self.inode)
+            self.shared.leases.end_write(self.inode)
         await self.announce_size(offset + len(data))
         return offset
 
     async def _until_answered(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Wait for masters that are unavailable, but not for another client that keeps the file."""
-        return await self._shared.patiently(ask, clients=False)
+        return await self.shared.patiently(ask, clients=False)
 
     async def _begin_write(self, caller: Credentials) -> None:
         """Like `own`. Raises Failure if the file takes no writes."""
         await self.own()
         try:
-            self._must_take_writes(await self._look(), caller)
+            self.must_take_writes(await self.look(), caller)
             await self._follow_key()
         except BaseException:
-            self._shared.leases.end_write(self.inode)
+            self.shared.leases.end_write(self.inode)
             raise
 
     @property
     def _has_new_key(self) -> bool:
-        return self._locations.key_class != key_class_of(self._shared, self.storage_class)
+        return self.locations.key_class != key_class_of(self.shared, self.storage_class)
 
     async def _follow_key(self) -> None:
         """If the file's class has got another key, commit the earlier writes, and go on with it."""
         if self._has_new_key:
-            async with self._writes.paused():
-                self._locations.use_key_of(self.storage_class)
+            async with self.writes.paused():
+                self.locations.use_key_of(self.storage_class)
 
     def keep_with_masters(self) -> None:
         """See `OpenFile.keep_with_masters`."""
-        self._small.is_record = True
+        self.small.is_record = True
 
     async def encrypt_contents(self) -> None:
         """See `OpenFile.encrypt_contents`. Writers wait meanwhile."""
-        backoff = self._shared.backoff()
-        copies = Copies(self._shared, self._locations, self._writes.session, lambda _: None)
+        backoff = self.shared.backoff()
+        copies = Copies(self.shared, self.locations, self.writes.session, lambda _: None)
 
         async def attempt() -> None:
-            self._small.invalidate()
-            if (small := await self._load_small()) and self._locations.key_class:
-                await copies.replace_contents(small, (await self._look()).data_version)
+            self.small.invalidate()
+            if (small := await self.load_small()) and self.locations.key_class:
+                await copies.replace_contents(small, (await self.look()).data_version)
 
         async def recover(failure: Failure) -> None:
             if backoff.is_over or failure.code in (Code.ERRNO, Code.NO_SESSION):
@@ -271,36 +268,36 @@ class ChangingFile(KnownFile):
 
         await self._until_answered(self.own)
         try:
-            await self._look()
+            await self.look()
             await self._follow_key()
-            async with self._writing_small, self._writes.paused():
+            async with self.writing_small, self.writes.paused():
                 try:
                     await retry(attempt, recover)
                 finally:
-                    self._small.invalidate()
+                    self.small.invalidate()
         finally:
-            self._shared.leases.end_write(self.inode)
+            self.shared.leases.end_write(self.inode)
 
     async def own(self) -> None:
         """Get ownership of the file, and keep it until `Leases.end_write`."""
-        if not self._shared.leases.begin_write(self.inode):
-            if self._writes.session.journal and not self._writes.is_clean:
-                await self._writes.until_stored()  # a release could wait for space without end
-            await self._shared.in_time(partial(self._shared.rows.begin_write, self.inode))
+        if not self.shared.leases.begin_write(self.inode):
+            if self.writes.session.journal and not self.writes.is_clean:
+                await self.writes.until_stored()  # a release could wait for space without end
+            await self.shared.in_time(partial(self.shared.rows.begin_write, self.inode))
         self._inherit_tail()
 
     def _inherit_tail(self) -> None:
         """Take the last owner's word for a clean tail, once, and before this client writes."""
-        grant = self._shared.leases.grant(self.inode)
+        grant = self.shared.leases.grant(self.inode)
         if grant is None or grant.clean_version is None:
             return
         version, grant.clean_version = grant.clean_version, None
-        row = self._shared.leases.attributes(self.inode)
+        row = self.shared.leases.attributes(self.inode)
         if row is not None and row.data_version == version:
             self.learn(row)
             self._tail_clean_at = self.errors.count
 
-    def _must_take_writes(self, row: Attributes, caller: Credentials) -> None:
+    def must_take_writes(self, row: Attributes, caller: Credentials) -> None:
         """Raise ESTALE if the session was lost while this waited, EPERM if the file is immutable.
 
         The mode of an append-only file cannot change. So a write that would take its set-id bits
@@ -321,42 +318,42 @@ class ChangingFile(KnownFile):
             return
         if offset + len(data) > FILE_MAX_BYTES:
             raise os_failure(errno.EFBIG, f"inode {self.inode}")
-        session = self._writes.session
+        session = self.writes.session
         while session.journal and not session.journal.free_bytes and not session.is_over:
             await session.journal.until_trimmed()
         write = Write(self.inode, offset, offset + len(data), data, caller, appends)
         await self._until_answered(partial(self._take, write))
-        self._shared.meter.written_bytes += len(data)
+        self.shared.meter.written_bytes += len(data)
 
     async def _take(self, write: Write) -> None:
         offset, data, caller = write.offset, write.data, write.caller
-        async with self._writing_small:
-            small = None if self._writes.expected else await self._load_small()
-            if small is not None and self._small.takes(write.stop):
+        async with self.writing_small:
+            small = None if self.writes.expected else await self.load_small()
+            if small is not None and self.small.takes(write.stop):
                 size_bytes, write.data = await self.size(), bytes(data)
                 self.must_not_be_lost()
-                await self._small.write(offset, data, size_bytes, caller, self._maker(write))
+                await self.small.write(offset, data, size_bytes, caller, self._maker(write))
                 return
             if self.quota:
                 await self._reserve(offset, len(data))
-            if len(data) > self._shared.credit.left_bytes:
+            if len(data) > self.shared.credit.left_bytes:
                 await self._write_through(write, small)
                 return
-            self._shared.credit.spend(len(data))
+            self.shared.credit.spend(len(data))
             if small is not None:
                 await self._move_to_chunks(small, offset, caller)
-            self._writes.expected += 1
+            self.writes.expected += 1
         await self._put_expected(write)
 
     async def _put_expected(self, write: Write) -> None:
         """Put a write that is counted in `WriteBack.expected`."""
-        offset, caller, journal = write.offset, write.caller, self._writes.session.journal
+        offset, caller, journal = write.offset, write.caller, self.writes.session.journal
         try:
-            if not self._tail_is_clean and offset > await self.size():
+            if not self.tail_is_clean and offset > await self.size():
                 await self._grow(offset, caller)
             await self._put(offset, write.data, caller, write if journal else None)
         finally:
-            self._writes.expected -= 1
+            self.writes.expected -= 1
 
     async def _write_through(self, write: Write, small: bytes | None) -> None:
         """Write without credit. Other writers of the file wait meanwhile."""
@@ -364,13 +361,13 @@ class ChangingFile(KnownFile):
         async def put() -> None:
             if small is not None:
                 await self._move_to_chunks(small, write.offset, write.caller)
-            self._writes.expected += 1
+            self.writes.expected += 1
             await self._put_expected(write)
 
-        while self._writes.expected:  # these have their credit, and are about to be put
-            await self._shared.env.clock.sleep(_EXPECTED_S)
-        await self._writes.until_stored()
-        await self._writes.write_through(put, write)
+        while self.writes.expected:  # these have their credit, and are about to be put
+            await self.shared.env.clock.sleep(_EXPECTED_S)
+        await self.writes.until_stored()
+        await self.writes.write_through(put, write)
 
     def _maker(self, write: Write) -> Callable[[SetContents], Awaitable[None]]:
         """Return what carries out a call on a small file, and enters it in the same step."""
@@ -379,17 +376,17 @@ class ChangingFile(KnownFile):
             if self.lost is None:  # else the leader has carried it out
                 self._enter_queued(write)
 
-        return partial(self._writes.make_part, taken=taken)
+        return partial(self.writes.make_part, taken=taken)
 
     async def _reserve(self, offset: int, length_bytes: int) -> None:
         """Reserve quota for what a write may need. Raises EDQUOT."""
-        needed = self._quota_needed(await self._look(), offset, length_bytes)
-        await self._shared.quotas.reserve(self.inode, self.quota, needed)
+        needed = self._quota_needed(await self.look(), offset, length_bytes)
+        await self.shared.quotas.reserve(self.inode, self.quota, needed)
 
     def _reserve_at_once(self, row: Attributes, offset: int, length_bytes: int) -> bool:
         blocks_touched = self._blocks_touched
         needed = self._quota_needed(row, offset, length_bytes)
-        if self._shared.quotas.reserve_at_once(self.inode, row.quota, needed):
+        if self.shared.quotas.reserve_at_once(self.inode, row.quota, needed):
             return True
         self._blocks_touched = blocks_touched  # `_reserve` counts this write again
         return False
@@ -397,24 +394,24 @@ class ChangingFile(KnownFile):
     def _quota_needed(self, row: Attributes, offset: int, length_bytes: int) -> int:
         """Count a write, and return what all uncommitted ones may need."""
         stop = offset + length_bytes
-        if self._writes.is_clean:
+        if self.writes.is_clean:
             self._blocks_touched = 0
-        if row.allocated_bytes < row.size_bytes or offset > max(row.size_bytes, self._writes.end):
+        if row.allocated_bytes < row.size_bytes or offset > max(row.size_bytes, self.writes.end):
             # The file has holes, and only the chunkservers know where.
             self._blocks_touched += -(-stop // BLOCK_BYTES) - offset // BLOCK_BYTES
-        grows = max(0, max(self._writes.end, stop) - row.size_bytes)
-        needed = min(grows, self._writes.pending_bytes + length_bytes)
+        grows = max(0, max(self.writes.end, stop) - row.size_bytes)
+        needed = min(grows, self.writes.pending_bytes + length_bytes)
         return _in_stat_blocks(max(needed, self._blocks_touched * BLOCK_BYTES))
 
     async def _move_to_chunks(self, small: bytes, offset: int, caller: Credentials) -> None:
         """Write a small file's bytes to chunks. The next write begins at `offset`."""
-        if small and not self._tail_is_clean:  # a client that died may have begun to move it
+        if small and not self.tail_is_clean:  # a client that died may have begun to move it
             await self._grow(max(offset, await self.size()), caller)
         errors = self.errors.count
-        self._writes.move(has_bytes=bool(small))
+        self.writes.move(has_bytes=bool(small))
         if small:
             await self._put(0, small, caller)
-        self._small.outgrow(errors)
+        self.small.outgrow(errors)
 
     async def _put(
         self, offset: int, data: Buffer, caller: Credentials, write: Write | None = None
@@ -425,18 +422,18 @@ class ChangingFile(KnownFile):
         """
         is_entered = False
         try:
-            for slot, start, stop in self._shared.grid.pieces(offset, offset + len(data)):
+            for slot, start, stop in self.shared.grid.pieces(offset, offset + len(data)):
                 whole = stop - start == len(data)
                 piece = data if whole else memoryview(data)[start - offset : stop - offset]
-                await self._writes.put(slot, start, piece, caller)
+                await self.writes.put(slot, start, piece, caller)
                 if write is not None and not is_entered:
                     self.must_not_be_lost()
                     write.data, is_entered = bytes(data), True
                     self._enter(write)
-                self._reader.written(slot, start, stop)
+                self.reader.written(slot, start, stop)
         finally:
             if write is not None and is_entered:
-                self._writes.note_whole(write)
+                self.writes.note_whole(write)
 
     # -- sizes and other attributes
 
@@ -451,19 +448,19 @@ class ChangingFile(KnownFile):
         if operation.size_bytes is None:
             return await self._set_attributes(operation)
         empties = not (operation.size_bytes or operation.grow_only)
-        with self._writes.space.removal() if empties else nullcontext():
+        with self.writes.space.removal() if empties else nullcontext():
             # Not during a move to chunks, nor between an append's look at the end and its data.
-            async with self._appending, self._writing_small:
+            async with self.appending, self.writing_small:
                 return await self._set_attributes(operation)
 
     async def _set_attributes(self, operation: SetAttributes) -> Attributes:
-        async with self._writes.paused():
+        async with self.writes.paused():
             if operation.size_bytes is not None:
                 return await self._set_size(operation)
-            answer = await self._shared.local.perform(operation)
+            answer = await self.shared.local.perform(operation)
             if isinstance(answer, Attributes):
                 return answer
-            return await self._shared.sessions.set_attributes(operation)
+            return await self.shared.sessions.set_attributes(operation)
 
     async def _set_beside_writes(self, operation: SetAttributes) -> Attributes | None:
         """Change a file of ours without waiting for its writes, whose commit keeps the times.
@@ -475,14 +472,14 @@ class ChangingFile(KnownFile):
         if operation.size_bytes is not None or not self.is_ours or mode & SET_ID_BITS:
             return None
         sets_mtime = operation.mtime_ns is not None or operation.mtime_now
-        async with self._writes.committing:  # a commit in progress has the times from before
-            if sets_mtime and self._writes.has_deferred_size:
+        async with self.writes.committing:  # a commit in progress has the times from before
+            if sets_mtime and self.writes.has_deferred_size:
                 return None
-            answer = await self._shared.local.perform(operation)
+            answer = await self.shared.local.perform(operation)
             if not isinstance(answer, Attributes):
                 return None
             if sets_mtime:
-                self._writes.mtime_ns = answer.mtime_ns
+                self.writes.mtime_ns = answer.mtime_ns
         return self.shown(answer)
 
     async def _set_size(self, operation: SetAttributes) -> Attributes:
@@ -490,27 +487,27 @@ class ChangingFile(KnownFile):
 
         What was written in it may be lost with it. In a later session the file would get zeros.
         """
-        old_end, session = await self.size(), self._writes.session
+        old_end, session = await self.size(), self.writes.session
         self.must_not_be_lost()
-        if await self._load_small() is not None:
-            done = await self._shared.local.perform(operation, session=session)
+        if await self.load_small() is not None:
+            done = await self.shared.local.perform(operation, session=session)
             if isinstance(done, Attributes):
                 self._truncated(done, old_end)
                 return done
-        operation = msgspec.structs.replace(operation, keep_tail=self._tail_is_clean)
+        operation = msgspec.structs.replace(operation, keep_tail=self.tail_is_clean)
         here = await self._set_size_here(operation, old_end)
         answer = here
         if answer is None:
-            change = partial(self._shared.sessions.set_attributes, operation, session=session)
-            answer = await self._shared.quotas.patiently(change)
+            change = partial(self.shared.sessions.set_attributes, operation, session=session)
+            answer = await self.shared.quotas.patiently(change)
             self._truncated(answer, old_end)
         if answer.size_bytes < old_end:
             self._tail_clean_at = self.errors.count
-        truncating = partial(self._writes.finish_truncations, old_end, answer.size_bytes)
+        truncating = partial(self.writes.finish_truncations, old_end, answer.size_bytes)
         if here is None:
             await truncating()
         else:
-            self._shared.nursery.start_soon(truncating)
+            self.shared.nursery.start_soon(truncating)
         return answer
 
     async def _set_size_here(self, operation: SetAttributes, old_end: int) -> Attributes | None:
@@ -518,29 +515,29 @@ class ChangingFile(KnownFile):
 
         They do it also when the size stays the same: only they know of space behind the end.
         """
-        leases = self._shared.leases
+        leases = self.shared.leases
         if not (self.is_ours and leases.owns(self.inode)) or operation.size_bytes == old_end:
             return None
-        if not await self._locations.learn_all(leases.count_extents(self.inode)):
+        if not await self.locations.learn_all(leases.count_extents(self.inode)):
             return None
         extents = Extents(self._extents)
-        session = self._writes.session
-        answer = await self._shared.local.perform(operation, session=session, extents=extents)
+        session = self.writes.session
+        answer = await self.shared.local.perform(operation, session=session, extents=extents)
         if not isinstance(answer, Attributes):
             return None
         self.history.version = answer.data_version
-        self._invalidations += 1
-        self._reader.changed(min(old_end, answer.size_bytes), max(old_end, answer.size_bytes))
-        self._writes.truncated(answer.size_bytes, extents.changed)
+        self.invalidations += 1
+        self.reader.changed(min(old_end, answer.size_bytes), max(old_end, answer.size_bytes))
+        self.writes.truncated(answer.size_bytes, extents.changed)
         return answer
 
     def _extents(self) -> dict[bytes, bytes] | None:
         """Return the file's chunks as rows; None where other clients may have changed them."""
-        row = self._shared.leases.attributes(self.inode)
+        row = self.shared.leases.attributes(self.inode)
         if row is None or not self.learn(row):
             return None
         blocks = -(-row.allocated_bytes // BLOCK_BYTES)
-        return self._locations.extents(self._shared.leases.count_extents(self.inode), blocks)
+        return self.locations.extents(self.shared.leases.count_extents(self.inode), blocks)
 
     async def _grow(self, offset: int, caller: Credentials) -> None:
         """Let the file end at `offset` before a write there leaves a gap.
@@ -560,32 +557,32 @@ class ChangingFile(KnownFile):
         if version is not None and answer.size_bytes != old_end:
             self.history.version = version + 1
         if self.learn(answer):
-            self._invalidate()
-        self._writes.truncated(answer.size_bytes)
+            self.invalidate()
+        self.writes.truncated(answer.size_bytes)
 
     # -- fallocate(2)
 
-    async def _clear_in_turn(self, request: Fallocate) -> None:
+    async def clear_in_turn(self, request: Fallocate) -> None:
         """Clear part of the file. Until this ends, this client owns it and nobody appends."""
         try:
-            row = await self._look()
-            self._must_take_writes(row, request.caller)
+            row = await self.look()
+            self.must_take_writes(row, request.caller)
             await self._follow_key()
             if request.clearing is not Clearing.ROOM:
                 flags.check(row, flags.FIXED, f"fallocate of inode {self.inode}")
             if not await self._clear_small(request):
                 await self._clear_in_chunks(request)
-            if self._writes.session.journal:
+            if self.writes.session.journal:
                 self.must_not_be_lost()
                 start, stop, clearing, caller, grows = request
                 self._enter_queued(
                     Write(self.inode, start, stop, b"", caller, False, clearing, grows)
                 )
-            if self._shared.sync:  # a new size may be all that has changed
-                await self._shared.commit()
+            if self.shared.sync:  # a new size may be all that has changed
+                await self.shared.commit()
         finally:
-            self._appending.release()
-            self._shared.leases.end_write(self.inode)
+            self.appending.release()
+            self.shared.leases.end_write(self.inode)
 
     async def _clear_small(self, request: Fallocate) -> bool:
         """Clear part of a small file, as one write. False: its bytes have to go to chunks.
@@ -593,8 +590,8 @@ class ChangingFile(KnownFile):
         Only chunks can hold larger files, and only there does a quota count space behind the end.
         """
         _, stop, clearing, caller, grows = request
-        async with self._writing_small:
-            small = None if self._writes.expected else await self._load_small()
+        async with self.writing_small:
+            small = None if self.writes.expected else await self.load_small()
             if small is None:
                 return False
             if clearing is Clearing.HOLE and not small:  # a row of no bytes would take space
@@ -602,31 +599,31 @@ class ChangingFile(KnownFile):
                 return True
             size = await self.size()
             is_counted = self.quota and stop > size and not grows
-            if clearing is Clearing.ROOM and (is_counted or not self._small.takes(stop)):
+            if clearing is Clearing.ROOM and (is_counted or not self.small.takes(stop)):
                 return False
-            await self._small.clear(request, size)
+            await self.small.clear(request, size)
             if grows and stop > await self.size():
                 await self._grow(stop, caller)
         return True
 
     async def _change_nothing(self, caller: Credentials) -> None:
         """Give the file new times, and take its set-id bits away: Linux does so for every clear."""
-        async with self._writes.paused():
-            await self._writes.clear(0, 0, Clearing.HOLE, 0, caller)
+        async with self.writes.paused():
+            await self.writes.clear(0, 0, Clearing.HOLE, 0, caller)
 
     async def _clear_in_chunks(self, request: Fallocate) -> None:
         """Write zeros to blocks that are cleared in part. The chunkservers clear whole blocks."""
         start, stop, clearing, caller, grows = request
         size = await self.size()
-        if grows and start > size and not self._tail_is_clean:
+        if grows and start > size and not self.tail_is_clean:
             await self._grow(start, caller)
             size = start
         end = stop if grows else size
         if clearing is Clearing.ROOM:
             first, last = start // BLOCK_BYTES, -(-stop // BLOCK_BYTES)
             edges = [(size, min(end, -(-size // BLOCK_BYTES) * BLOCK_BYTES))]
-            async with self._writing_small:
-                small = None if self._writes.expected else await self._load_small()
+            async with self.writing_small:
+                small = None if self.writes.expected else await self.load_small()
                 if small is not None:
                     await self._move_to_chunks(small, 0, caller)
         else:
@@ -651,23 +648,23 @@ class ChangingFile(KnownFile):
         start, stop, clearing, caller, grows = request
         if self.quota and clearing is not Clearing.HOLE:
             await self._reserve(start, stop - start)
-        async with self._writes.paused():
+        async with self.writes.paused():
             size = await self.size()  # this client may have written behind the end meanwhile
             used = -(-size // BLOCK_BYTES) if clearing is Clearing.ROOM else first
             try:
                 if first < min(last, used):
-                    await self._writes.clear(first, min(last, used), clearing, 0, caller)
+                    await self.writes.clear(first, min(last, used), clearing, 0, caller)
                 if max(first, used) < last:  # garbage may lie behind the end
                     behind = Clearing.ZEROS if clearing is Clearing.ROOM else clearing
                     end = max(end, size) if grows else 0
-                    await self._writes.clear(max(first, used), last, behind, end, caller)
+                    await self.writes.clear(max(first, used), last, behind, end, caller)
             finally:
-                self._reader.changed(first * BLOCK_BYTES, last * BLOCK_BYTES)
-                self._invalidations += 1
+                self.reader.changed(first * BLOCK_BYTES, last * BLOCK_BYTES)
+                self.invalidations += 1
 
     async def _allocated_end(self, size: int) -> int:
         """Return the first block behind which no space can be freed, as far as is known."""
-        has_more = (await self._look()).allocated_bytes > size
+        has_more = (await self.look()).allocated_bytes > size
         return -(-max(size, ALLOCATED_END_BYTES * has_more) // BLOCK_BYTES)
 
 

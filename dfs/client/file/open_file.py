@@ -44,7 +44,7 @@ class OpenFile:
         self.lease = state.new_lease(caller)  # for a cache of the data outside of this client
         self.attributes = attributes
         self.unchanged = unchanged
-        self._state = state
+        self.state = state
         self.caller = caller
         self.writes = write
         state.open_handles[self] = None
@@ -54,7 +54,7 @@ class OpenFile:
 
     def move_to(self, state: FileState) -> None:
         """Go on in a mount's next session."""
-        self._state = state
+        self.state = state
         self.lease.move_to(state)
 
     @property
@@ -68,7 +68,7 @@ class OpenFile:
 
         A small file's does not: it is as durable as the commit that it is part of.
         """
-        return not self._state.is_clean or bool(self._state.history.unsynced)
+        return not self.state.is_clean or bool(self.state.history.unsynced)
 
     async def read(self, offset: int, length_bytes: int) -> bytes | memoryview:
         """Return bytes from `offset` on, fewer than asked only where the file ends.
@@ -77,16 +77,16 @@ class OpenFile:
         buffer: do not write to it.
         """
         self.must_be_usable()
-        return await self._state.lasting(FileState.read, self._read_ahead, offset, length_bytes)
+        return await self.state.lasting(FileState.read, self._read_ahead, offset, length_bytes)
 
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
         """Like `read`, but None unless this machine has the bytes in memory."""
         self.must_be_usable()
-        return self._state.read_at_once(self._read_ahead, offset, length_bytes)
+        return self.state.read_at_once(self._read_ahead, offset, length_bytes)
 
     def settled(self) -> SettledFile | None:
         """For a mount's lanes. None if only `read` may answer at present."""
-        return None if self._closed else self._state.settled(self._read_ahead)
+        return None if self._closed else self.state.settled(self._read_ahead)
 
     def write_at_once(
         self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False
@@ -96,16 +96,16 @@ class OpenFile:
         `appends`: it stands for `append`, and the file ends at `offset`.
         """
         self._must_take_changes()
-        return self._state.write_at_once(offset, data, caller or self.caller, appends)
+        return self.state.write_at_once(offset, data, caller or self.caller, appends)
 
     def write_run(self, run: Run, caller: Credentials) -> bool:
         """Let `run` answer writes, and take their data. False: it was not called.
 
         Errors are left for `write` to report.
         """
-        if self._closed or not self.writes or self._state.lost or self._errors.fails_write:
+        if self._closed or not self.writes or self.state.lost or self._errors.fails_write:
             return False
-        return self._state.write_run(run, caller)
+        return self.state.write_run(run, caller)
 
     async def write(self, offset: int, data: Buffer, caller: Credentials | None = None) -> None:
         """Take the data, which goes out later. Waits while buffers are full.
@@ -114,7 +114,7 @@ class OpenFile:
         was opened for reading only.
         """
         if not self.write_at_once(offset, data, caller):
-            await self._state.lasting(FileState.write, offset, data, caller or self.caller)
+            await self.state.lasting(FileState.write, offset, data, caller or self.caller)
 
     async def append(
         self,
@@ -127,7 +127,7 @@ class OpenFile:
         `before` gets the offset before anything is written.
         """
         self._must_take_changes()
-        return await self._state.lasting(FileState.append, data, caller or self.caller, before)
+        return await self.state.lasting(FileState.append, data, caller or self.caller, before)
 
     @property
     def fails_sync(self) -> bool:
@@ -148,17 +148,17 @@ class OpenFile:
         With `grows` the file ends there at the earliest. ENOSPC.
         """
         stop = offset + length_bytes
-        for start, end in self._state.steps_of_clearing(offset, stop, clearing):
+        for start, end in self.state.steps_of_clearing(offset, stop, clearing):
             self._must_take_changes()
             request = Fallocate(start, end, clearing, caller or self.caller, grows)
-            await self._state.lasting(FileState.clear, request)
+            await self.state.lasting(FileState.clear, request)
             if grows:
-                await self._state.announce_size(end)
+                await self.state.announce_size(end)
 
     async def seek(self, offset: int, whence: int) -> int:
         """Return where data (SEEK_DATA) or a hole (SEEK_HOLE) is next. ENXIO for none."""
         self.must_be_usable()
-        return await self._state.lasting(FileState.seek, offset, whence)
+        return await self.state.lasting(FileState.seek, offset, whence)
 
     async def clone(
         self,
@@ -178,18 +178,18 @@ class OpenFile:
         """
         await source._must_be_source()
         self._must_take_changes()
-        if not self._state.is_in_shard_of(source._state):
+        if not self.state.is_in_shard_of(source.state):
             return None
-        if await source._state.size() - source_offset < least_bytes:
+        if await source.state.size() - source_offset < least_bytes:
             return None
 
         async def clone(state: FileState) -> int | None:
             user = caller or self.caller
-            return await state.clone(source._state, source_offset, offset, length_bytes, user)
+            return await state.clone(source.state, source_offset, offset, length_bytes, user)
 
-        done = await self._state.lasting(clone)
+        done = await self.state.lasting(clone)
         if done:
-            await self._state.announce_size(offset + done)
+            await self.state.announce_size(offset + done)
         return done
 
     def keep_with_masters(self) -> None:
@@ -197,7 +197,7 @@ class OpenFile:
 
         This is for the records of services, which dumps must have and which need no chunkserver.
         """
-        self._state.keep_with_masters()
+        self.state.keep_with_masters()
 
     async def encrypt_contents(self) -> None:
         """Move a small file from the masters to a chunk, if its class has a key.
@@ -205,7 +205,7 @@ class OpenFile:
         Its bytes, times and `data_version` stay, so the handle need not be one for writing.
         """
         self.must_be_usable()
-        await self._state.lasting(FileState.encrypt_contents)
+        await self.state.lasting(FileState.encrypt_contents)
 
     async def leave(self) -> None:
         """One descriptor less: written data goes out now, and other clients will see it.
@@ -213,10 +213,10 @@ class OpenFile:
         Unless they have to ask this client for the file first, this waits for it.
         """
         if self.writes:
-            self._state.note_closed()
-        if self.writes and self._state.closes_at_once:
+            self.state.note_closed()
+        if self.writes and self.state.closes_at_once:
             self.must_be_usable()
-            self._state.send_all()
+            self.state.send_all()
             self._errors.after_flush()
         else:
             await self.flush()
@@ -224,7 +224,7 @@ class OpenFile:
     async def flush(self) -> None:
         """Return when all data is on all replicas and the size committed at the masters."""
         self.must_be_usable()
-        await self._state.lasting(FileState.flush_through_replay)
+        await self.state.lasting(FileState.flush_through_replay)
         if self.writes:
             self._errors.after_flush()
 
@@ -235,7 +235,7 @@ class OpenFile:
         opened for reading only. With `only_data` the file's times may be lost: fdatasync(2).
         """
         self.must_be_usable()
-        await self._state.lasting(FileState.sync, only_data=only_data)
+        await self.state.lasting(FileState.sync, only_data=only_data)
         self._errors.after_sync()
 
     async def close(self) -> None:
@@ -246,8 +246,8 @@ class OpenFile:
         if self._closed:
             return
         self._closed = True
-        del self._state.open_handles[self]
-        state = self._state  # a successor would not count this handle
+        del self.state.open_handles[self]
+        state = self.state  # a successor would not count this handle
         if self.writes:
             state.note_closed()
         try:
@@ -263,7 +263,7 @@ class OpenFile:
         """Raise Failure when the handle is closed, or lost with its session."""
         if self._closed:
             raise os_failure(errno.EBADF, f"inode {self.inode}: the handle is closed")
-        self._state.must_not_be_lost()
+        self.state.must_not_be_lost()
 
     async def _must_be_source(self) -> None:
         """Raise Failure unless another file can share this one's chunks."""

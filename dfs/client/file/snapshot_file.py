@@ -25,11 +25,11 @@ class SnapshotFile(OpenFile):
         return await self._unless_removed(super().read(offset, length_bytes))
 
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
-        is_same = self._state.clones == self.attributes.clones
+        is_same = self.state.clones == self.attributes.clones
         return super().read_at_once(offset, length_bytes) if is_same else None
 
     def settled(self) -> SettledFile | None:
-        return super().settled() if self._state.clones == self.attributes.clones else None
+        return super().settled() if self.state.clones == self.attributes.clones else None
 
     async def seek(self, offset: int, whence: int) -> int:
         return await self._unless_removed(super().seek(offset, whence))
@@ -40,7 +40,7 @@ class SnapshotFile(OpenFile):
 
     async def _must_be_source(self) -> None:
         self.must_be_usable()
-        await self._state.must_be_in(self.attributes.clones)
+        await self.state.must_be_in(self.attributes.clones)
 
     async def _unless_removed(self, work: Awaitable[T]) -> T:
         try:
@@ -49,5 +49,5 @@ class SnapshotFile(OpenFile):
             if not failure.retryable:  # otherwise the masters may be unavailable
                 await self._must_be_source()
             raise
-        await self._state.must_be_in(self.attributes.clones)
+        await self.state.must_be_in(self.attributes.clones)
         return result

@@ -77,21 +77,21 @@ class FileState(ChangingFile):
 
     def new_lease(self, caller: Credentials) -> FileLease:
         """For a handle. If the file kept it, only the garbage collector could free the two."""
-        return FileLease(self._shared, self, caller)
+        return FileLease(self.shared, self, caller)
 
     def pending_times(self) -> Change | None:
         """Return the mtime of uncommitted writes, as an entry of the journal."""
         if self.is_clean:
             return None
-        commit = CommitWrite(self.inode, 0, self._writes.caller, mtime_ns=self._writes.mtime_ns)
+        commit = CommitWrite(self.inode, 0, self.writes.caller, mtime_ns=self.writes.mtime_ns)
         return Change(Numbered(0, commit), ())
 
     def note_closed(self) -> None:
         """A program has closed a descriptor through which it could write."""
-        self.history.closed_at = self._shared.note_made()
+        self.history.closed_at = self.shared.note_made()
 
     def is_in_shard_of(self, other: FileState) -> bool:
-        return self._shared is other._shared
+        return self.shared is other.shared
 
     async def read(self, ahead: ReadAhead, offset: int, length_bytes: int) -> bytes | memoryview:
         """See `OpenFile.read`.
@@ -100,58 +100,58 @@ class FileState(ChangingFile):
         there would be zeros that nobody has written: then it is read again.
         """
         if self.first_read and self.first_read.is_pending:
-            await self.first_read.wait(self._look_at_once() or await self._look(), offset)
+            await self.first_read.wait(self.look_at_once() or await self.look(), offset)
         for _ in range(READ_ROUNDS):
-            row = self._look_at_once() or await self._look()
-            size_bytes = max(row.size_bytes, self._writes.end)
-            invalidations = self._invalidations
+            row = self.look_at_once() or await self.look()
+            size_bytes = max(row.size_bytes, self.writes.end)
+            invalidations = self.invalidations
             self.must_not_be_lost()
             data = await self._read(
                 ahead, offset, min(offset + length_bytes, size_bytes), size_bytes
             )
-            if len(data) and self._look_at_once() is None:
-                await self._look()
-            if invalidations == self._invalidations:
+            if len(data) and self.look_at_once() is None:
+                await self.look()
+            if invalidations == self.invalidations:
                 break
         self.must_not_be_lost()  # the data may lack what was written last
         self._read_bytes += len(data)
-        self._shared.meter.read_bytes += len(data)
+        self.shared.meter.read_bytes += len(data)
         return data
 
     def read_at_once(self, ahead: ReadAhead, offset: int, length_bytes: int) -> Buffer | None:
         """See `OpenFile.read_at_once`."""
-        row = self._look_at_once()
-        if row is None or offset >= row.size_bytes or not self._writes.is_clean:
+        row = self.look_at_once()
+        if row is None or offset >= row.size_bytes or not self.writes.is_clean:
             return None
         if self.first_read and self.first_read.is_pending and not self.first_read.at_once():
             return None
         stop = min(offset + length_bytes, row.size_bytes)
         data: Buffer | None
-        if row.size_bytes <= CONTENTS_MAX_BYTES and (small := self._small.load_at_once()):
+        if row.size_bytes <= CONTENTS_MAX_BYTES and (small := self.small.load_at_once()):
             data = small[offset:stop].ljust(stop - offset, b"\0")
         else:
-            data = self._reader.read_at_once(ahead, offset, stop, row.size_bytes)
-        if data is None or not self._shared.leases.valid():  # this process may have stood still
+            data = self.reader.read_at_once(ahead, offset, stop, row.size_bytes)
+        if data is None or not self.shared.leases.valid():  # this process may have stood still
             return None
         self._read_bytes += len(data)
-        self._shared.meter.read_bytes += len(data)
+        self.shared.meter.read_bytes += len(data)
         return data
 
     def settled(self, ahead: ReadAhead) -> SettledFile | None:
         """See `OpenFile.settled`."""
-        if self._reader.is_local or self.lost is not None or not self._writes.is_clean:
+        if self.reader.is_local or self.lost is not None or not self.writes.is_clean:
             return None
-        row = self._look_at_once()
-        if row is None or self._shared.leases.is_writing(self.inode):
+        row = self.look_at_once()
+        if row is None or self.shared.leases.is_writing(self.inode):
             return None
-        self._small.doubt(self.errors.count)
+        self.small.doubt(self.errors.count)
         return SettledFile(
-            self._shared,
-            self._locations,
-            self._reader,
+            self.shared,
+            self.locations,
+            self.reader,
             ahead,
             row.size_bytes,
-            self._small.is_in_chunks,
+            self.small.is_in_chunks,
             self._count_read,
         )
 
@@ -163,10 +163,10 @@ class FileState(ChangingFile):
     ) -> bytes | memoryview:
         if stop <= start:
             return b""
-        small = await self._load_small()
+        small = await self.load_small()
         if small is not None:
             return small[start:stop].ljust(stop - start, b"\0")
-        data = await self._reader.read(ahead, start, stop, size_bytes)
+        data = await self.reader.read(ahead, start, stop, size_bytes)
         return memoryview(data) if isinstance(data, bytearray) else data
 
     def steps_of_clearing(
@@ -174,7 +174,7 @@ class FileState(ChangingFile):
     ) -> Iterator[tuple[int, int]]:
         """Divide a range under a rate limit, since recalls and snapshots wait for each step."""
         while clearing is not Clearing.HOLE and stop <= FILE_MAX_BYTES:
-            rate = self._shared.sessions.rate_limits.bytes_per_s
+            rate = self.shared.sessions.rate_limits.bytes_per_s
             end = start + int(BUFFERED_S * ALLOCATED_PER_BYTE * rate)
             end -= end % BLOCK_BYTES
             if not start < end < stop:
@@ -192,28 +192,28 @@ class FileState(ChangingFile):
         """
         await self.own()
         try:
-            await self._appending.acquire()
+            await self.appending.acquire()
         except BaseException:
-            self._shared.leases.end_write(self.inode)
+            self.shared.leases.end_write(self.inode)
             raise
         is_awaited = True
 
         async def run() -> None:
             is_reported = False  # if it is, the kernel drops its pages by itself
             try:
-                await self._clear_in_turn(request)
+                await self.clear_in_turn(request)
                 is_reported = is_awaited
             finally:
                 if not is_reported:
-                    self._invalidate_all()
-                    await self._shared.leases.caches.invalidate((Changing(self.inode),))
+                    self.invalidate_all()
+                    await self.shared.leases.caches.invalidate((Changing(self.inode),))
                 self.release()
 
         self.handles += 1  # the caller's may be closed before
         if self.lost is None:  # else the present session does not have it open
-            self._shared.sessions.current.opens.add(self.inode)
+            self.shared.sessions.current.opens.add(self.inode)
         try:
-            await run_shielded(self._shared.nursery, run)
+            await run_shielded(self.shared.nursery, run)
         except trio.Cancelled:
             is_awaited = False
             raise
@@ -227,15 +227,15 @@ class FileState(ChangingFile):
         caller: Credentials,
     ) -> int | None:
         """See `OpenFile.clone`. Writers of both files wait meanwhile."""
-        self._must_take_writes(await self._look(), caller)
+        self.must_take_writes(await self.look(), caller)
         if source_offset % CHUNK_BYTES or offset % CHUNK_BYTES:
             return None
-        if await source.size() <= CONTENTS_MAX_BYTES and await source._load_small() is not None:
+        if await source.size() <= CONTENTS_MAX_BYTES and await source.load_small() is not None:
             return None
         async with AsyncExitStack() as stack:
             both = sorted({source, self}, key=lambda file: file.inode)
             for file in both:
-                await stack.enter_async_context(file._writes.paused())
+                await stack.enter_async_context(file.writes.paused())
             errors = source.errors.count
             if not is_history(source.inode):
                 await source.sync()  # what was durable in one file stays so in the other
@@ -263,9 +263,9 @@ class FileState(ChangingFile):
             )
             try:
                 perform = partial(
-                    self._shared.sessions.perform, operation, session=self._writes.session
+                    self.shared.sessions.perform, operation, session=self.writes.session
                 )
-                await self._shared.quotas.patiently(perform)
+                await self.shared.quotas.patiently(perform)
             except Failure as failure:
                 if failure.errno == errno.EOPNOTSUPP:
                     return None
@@ -274,29 +274,29 @@ class FileState(ChangingFile):
                 raise
             finally:
                 for file in both:
-                    file._invalidate_all()
+                    file.invalidate_all()
             return length
 
     async def seek(self, offset: int, whence: int) -> int:
         await self.flush()
-        size = (await self._look()).size_bytes
-        small = await self._load_small()
+        size = (await self.look()).size_bytes
+        small = await self.load_small()
         if small is not None:
             return seek([(0, len(small))] if small else [], offset, whence, size)
-        await self._shared.sessions.commits.drained()  # or the masters lack chunks made here
-        return await seek_in_chunks(self._shared, self.inode, offset, whence, size)
+        await self.shared.sessions.commits.drained()  # or the masters lack chunks made here
+        return await seek_in_chunks(self.shared, self.inode, offset, whence, size)
 
     # -- writing out
 
     async def flush(self) -> None:
         """Return when all written data is on its replicas and committed, or counted as an error."""
-        await self._writes.flush()
+        await self.writes.flush()
 
     async def flush_through_replay(self) -> None:
         """The same, also for data of an earlier session. Raises if the file is lost meanwhile."""
-        await self._writes.flush()
-        await self._shared.until_recovered()
-        if self._writes.session.journal:
+        await self.writes.flush()
+        await self.shared.until_recovered()
+        if self.writes.session.journal:
             self.must_not_be_lost()
 
     async def sync(self, *, only_data: bool = False) -> None:
@@ -304,56 +304,56 @@ class FileState(ChangingFile):
 
         With `only_data` the file's times may be lost: fdatasync(2).
         """
-        await self._shared.sizes.until_announced(self.inode)
-        await self._shared.commit(for_data=only_data)
-        patiently = self._shared.patiently
+        await self.shared.sizes.until_announced(self.inode)
+        await self.shared.commit(for_data=only_data)
+        patiently = self.shared.patiently
         # Without a lease others' writes go unreported.
-        row = self._look_at_once() or await patiently(self._look)
+        row = self.look_at_once() or await patiently(self.look)
         synced = self.history.others_synced
-        chunks = () if synced else await patiently(partial(chunks_with_data, self._shared, row))
-        errors, invalidations = self.errors.count, self._invalidations
-        await self._writes.sync(chunks, times=not only_data)
-        await self._shared.commit(for_data=only_data)  # the size that goes with it
+        chunks = () if synced else await patiently(partial(chunks_with_data, self.shared, row))
+        errors, invalidations = self.errors.count, self.invalidations
+        await self.writes.sync(chunks, times=not only_data)
+        await self.shared.commit(for_data=only_data)  # the size that goes with it
         self.must_not_be_lost()
         is_known = self.history.version is not None  # else others may have written meanwhile
-        if errors == self.errors.count and invalidations == self._invalidations and is_known:
+        if errors == self.errors.count and invalidations == self.invalidations and is_known:
             self.history.others_synced = True
 
     async def sync_own(self) -> None:
         """As `sync`, but only what was written here."""
-        await self._writes.sync()
+        await self.writes.sync()
 
     def until_refused(self) -> AbstractContextManager[None]:
         """See `FileSpace.until_refused`."""
-        return self._writes.space.until_refused()
+        return self.writes.space.until_refused()
 
     def removal(self) -> AbstractContextManager[None]:
         """The body takes the file's last name. See `FileSpace.removal`."""
         has_writers = any(handle.writes for handle in self.open_handles)
-        return nullcontext() if has_writers else self._writes.space.removal()
+        return nullcontext() if has_writers else self.writes.space.removal()
 
     def send_all(self) -> None:
-        self._writes.send_all()
+        self.writes.send_all()
 
     # -- the end
 
     def patience(self) -> AbstractContextManager[trio.CancelScope]:
         """Bound the wait of a close: a hard client's data may wait for long, its handles not."""
-        seconds = self.limits.retry_for_s if self._shared.hard else math.inf
-        return self._shared.env.clock.move_on_after(seconds)
+        seconds = self.limits.retry_for_s if self.shared.hard else math.inf
+        return self.shared.env.clock.move_on_after(seconds)
 
     def release(self) -> None:
         """A handle is closed. Written data still goes out, also if the file is removed next."""
-        if self.handles == 1 and self.lost is None and not self._writes.is_clean:
-            self._shared.nursery.start_soon(self._finish)
+        if self.handles == 1 and self.lost is None and not self.writes.is_clean:
+            self.shared.nursery.start_soon(self._finish)
         else:
             self._let_go()
 
     async def _finish(self) -> None:
-        await self._writes.until_batch_is_over()
+        await self.writes.until_batch_is_over()
         await self.flush()
-        while self.lost is None and not self._writes.is_clean:  # no leader can be reached just now
-            await self._shared.env.clock.sleep(AGAIN_S)
+        while self.lost is None and not self.writes.is_clean:  # no leader can be reached just now
+            await self.shared.env.clock.sleep(AGAIN_S)
             await self.flush()
         self._let_go()
 
@@ -362,23 +362,23 @@ class FileState(ChangingFile):
         if self.lost is not None:
             return
         if not self.handles:
-            self._shared.leases.granted.revoke(self.inode)
-            self._shared.leases.note_closed(self.inode)
-            self._reader.leave()
-            self._writes.leave()
+            self.shared.leases.granted.revoke(self.inode)
+            self.shared.leases.note_closed(self.inode)
+            self.reader.leave()
+            self.writes.leave()
             if self.first_read:
                 self.first_read.closed(self._read_bytes)
             self._on_released(self)
-        self._shared.sessions.close_inode(self.inode)
+        self.shared.sessions.close_inode(self.inode)
 
     def lose(self, failure: Failure) -> FileUser | None:
         """Nothing can be written any more, and calls raise that failure. Returns the user."""
         self.lost = failure
         self.history.version, self.history.others_synced = None, False
-        self._reader.invalidate()
+        self.reader.invalidate()
         text = f"inode {self.inode}: the session has expired, what was written last is lost"
-        self._writes.abandon(Failure(Code.NO_SESSION, text, errno=errno.EIO))
-        return self._shared.leases.note_closed(self.inode)
+        self.writes.abandon(Failure(Code.NO_SESSION, text, errno=errno.EIO))
+        return self.shared.leases.note_closed(self.inode)
 
     def renew(self) -> Self | None:
         """A mount's session has ended: move the handles to a successor, if there are any."""
@@ -388,11 +388,11 @@ class FileState(ChangingFile):
         history.overtaken = old.overtaken
         if not handles:
             return None
-        new = type(self)(self._shared, handles[0].attributes, history, self._on_released)
+        new = type(self)(self.shared, handles[0].attributes, history, self._on_released)
         new.place, new.handles, new.open_handles = self.place, len(handles), self.open_handles
         self.successor = new
-        self._shared.leases.set_user(self.inode, user)
+        self.shared.leases.set_user(self.inode, user)
         for handle in handles:
-            self._shared.sessions.current.opens.add(self.inode)
+            self.shared.sessions.current.opens.add(self.inode)
             handle.move_to(new)
         return new

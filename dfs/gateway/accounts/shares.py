@@ -104,10 +104,10 @@ class Shares:
     def __init__(self, env: Env, client: Client, kind: str = "share") -> None:
         self._client = client
         self._env = env
-        self._shares = Documents(env, client, Share, f"{kind}s")
+        self.documents = Documents(env, client, Share, f"{kind}s")
         self._lists = Documents(env, client, tuple[str, ...], f"{kind}-lists")
         self.uploaded = Documents(env, client, Uploaded, "link-uploads")
-        self._terms = LinkTerms(env, client, self.find)
+        self.terms = LinkTerms(env, client, self.find)
         self._cache_limits = CacheLimits(env, client)
         self._settings = Documents(env, client, bool, "settings")
         self.tokens = Tokens(env, client)
@@ -141,50 +141,50 @@ class Shares:
         return next((one for one in found if one and _bare_digest(link) == digest_of(one)), "")
 
     async def add(self, share: Share) -> None:
-        await self._list(share)
-        await self._shares.add(share.id, share)
+        await self.add_to_lists(share)
+        await self.documents.add(share.id, share)
 
     async def remove(self, share: Share) -> None:
         if share.digest:
             with ignoring(errno.EIO):  # a damaged record does not keep a link from ending
                 await self._note_cache_time(share, 0)
-        await self._shares.remove(share.id)
+        await self.documents.remove(share.id)
         if share.files_max:
             await self.uploaded.remove(share.id)
         if share.digest:
-            await self._terms.documents.remove(share.id)
+            await self.terms.documents.remove(share.id)
         for key in self._lists_of(share):
-            await self._unlist(key, share.id)
+            await self.remove_from_list(key, share.id)
 
     def _lists_of(self, share: Share) -> list[str]:
         return share.lists
 
-    async def _list(self, share: Share) -> None:
+    async def add_to_lists(self, share: Share) -> None:
         for key in self._lists_of(share):
             await self._lists.put(key, lambda ids: tuple(dict.fromkeys((*(ids or ()), share.id))))
 
-    async def _unlist(self, key: str, id: str) -> None:
+    async def remove_from_list(self, key: str, id: str) -> None:
         await self._lists.change(key, lambda ids: tuple(one for one in ids if one != id))
 
     async def set(self, id: str, /, **fields: Any) -> Share | None:
         """Change fields of a share. Returns None if it has ended."""
         fields["since_ns"] = 0
-        return await self._shares.change(id, lambda old: msgspec.structs.replace(old, **fields))
+        return await self.documents.change(id, lambda old: msgspec.structs.replace(old, **fields))
 
-    async def _add_link(self, link: Share, **fields: int) -> None:
+    async def add_link(self, link: Share, **fields: int) -> None:
         """Store the terms first, so that a failure leaves no link without its limits."""
         if fields:
-            await self._terms.set(link.id, **fields)
+            await self.terms.set(link.id, **fields)
         if fields.get("max_downloads"):
             link = msgspec.structs.replace(link, digest=link.digest + _LIMITED)
         await self.add(link)
 
-    async def _terms_in_force(self, link: Share) -> Terms | None:
+    async def terms_in_force(self, link: Share) -> Terms | None:
         """Returns None if the terms of a limited link are missing, as during its removal."""
         default = None if link.digest.endswith(_LIMITED) else Terms()
-        return await self._terms.documents.read(link.id) or default
+        return await self.terms.documents.read(link.id) or default
 
-    async def _set_terms(self, link: Share, **fields: int) -> None:
+    async def set_terms(self, link: Share, **fields: int) -> None:
         """Change a link's terms."""
         if "cache_s" in fields:
             await self._note_cache_time(link, fields["cache_s"])
@@ -192,17 +192,17 @@ class Shares:
         if fields.get("max_downloads") and link.digest == digest:
             await self.set(link.id, digest=digest + _LIMITED)
         if fields:
-            await self._terms.set(link.id, **fields)
+            await self.terms.set(link.id, **fields)
         if fields.get("max_downloads") == 0 and link.digest != digest:
             await self.set(link.id, digest=digest)
 
     async def _note_cache_time(self, link: Share, new_s: int) -> None:
-        old_s = (await self._terms.of(link.id)).cache_s
+        old_s = (await self.terms.of(link.id)).cache_s
         # A file may have been replaced by the time of an erasure, so its folder stands for it.
         await self._cache_limits.note_shortened(link.folder or link.inode, old_s=old_s, new_s=new_s)
 
-    async def _terms_of(self, share: Share) -> Terms:
-        return await self._terms.to_show(share.id) if share.digest else Terms()
+    async def terms_of(self, share: Share) -> Terms:
+        return await self.terms.to_show(share.id) if share.digest else Terms()
 
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
         """Note where a shared file is now, and `more` fields that have changed with that."""
@@ -213,24 +213,24 @@ class Shares:
     async def update(self, share: Share, **fields: int) -> None:
         """Change a share, unless it has changed since it was read."""
         new = msgspec.structs.replace(share, **fields)
-        await self._shares.change(share.id, lambda old: new if old == share else old)
+        await self.documents.change(share.id, lambda old: new if old == share else old)
 
     async def all(self) -> list[Share]:
         return [share async for share in self.each()]
 
     async def each(self) -> AsyncIterator[Share]:
         """Yield all shares, one at a time."""
-        async for _, share in self._shares.each():
+        async for _, share in self.documents.each():
             if not await self._has_ended(share):
                 yield share
 
     async def find(self, id: str) -> Share | None:
-        share = await self._shares.read(id) if id.isalnum() else None
+        share = await self.documents.read(id) if id.isalnum() else None
         return None if share is None or await self._has_ended(share) else share
 
     async def began_ns(self, share: Share) -> int:
         """Return since when the share has been as it is."""
-        return share.since_ns or await self._shares.written_ns(share.id)
+        return share.since_ns or await self.documents.written_ns(share.id)
 
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)
@@ -239,20 +239,20 @@ class Shares:
         return share if is_right and await self.allows_links() else None
 
     async def given(self, uid: int) -> list[Share]:
-        return await self._listed(f"from-{uid}")
+        return await self.listed(f"from-{uid}")
 
     async def received(self, account: Account) -> list[Share]:
         """Return what others have shared with the person, or with one of their groups."""
         groups = dict.fromkeys((account.gid, *account.groups))
         keys = f"to-{account.uid}", *(f"group-{gid}" for gid in groups)
-        found = [share for key in keys for share in await self._listed(key)]
+        found = [share for key in keys for share in await self.listed(key)]
         return [share for share in found if share.maker != account.uid]
 
     async def tidy(self, uid: int) -> None:
         """Remove those of the person's shares that have ended, unless only by a clock jump."""
         time = SteadyTime(self._client)
         for id in await self._lists.read(f"from-{uid}") or ():
-            share = await self._shares.read(id)
+            share = await self.documents.read(id)
             if share is not None and await self._has_ended_for_good(share, time):
                 await self.remove(share)
 
@@ -266,7 +266,7 @@ class Shares:
 
     async def remove_expired(self, before_ns: int) -> None:
         """Remove all shares that expired before that time, or whose token is gone."""
-        async for _, share in self._shares.each():
+        async for _, share in self.documents.each():
             has_lost_token = share.token and not await self.tokens.line(share.token)
             if has_lost_token or 0 < share.expires_ns < before_ns:
                 await self.remove(share)
@@ -279,10 +279,10 @@ class Shares:
     async def end_all(self, uid: int) -> None:
         """Remove the shares that the person has made, or has received by name."""
         for key in (f"from-{uid}", f"to-{uid}"):
-            for share in await self._listed(key):
+            for share in await self.listed(key):
                 await self.remove(share)
 
-    async def _listed(self, key: str) -> list[Share]:
+    async def listed(self, key: str) -> list[Share]:
         ids = await self._lists.read(key) or ()
         memory_budget.keep(key, len(ids) * SHARE_BYTES)
         found = [await self.find(id) for id in ids]

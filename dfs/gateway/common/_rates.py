@@ -104,14 +104,14 @@ class RateLimiter:
             bucket = Throttle(self._clock)
             bucket.rate = rate
             self._buckets.put(key, bucket)
-        wait_s = bucket._owed_s() - BURST_S
+        wait_s = bucket.owed_s() - BURST_S
         if wait_s > wait_max_s:
             raise RateLimitError(limit.subject, f"{rate} {unit}", wait_s)
         return bucket
 
 
 async def _take(clock: Clock, buckets: Sequence[Throttle], cost: int) -> None:
-    owed_s = max((bucket._charge(cost) for bucket in buckets), default=0.0)
+    owed_s = max((bucket.charge(cost) for bucket in buckets), default=0.0)
     if owed_s > BURST_S:
         await clock.sleep(owed_s - BURST_S)
 

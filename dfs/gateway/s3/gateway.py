@@ -88,7 +88,7 @@ class Gateway:
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
         self._sts = _sts.TokenService(
-            env, self.parts._key_ring, self.parts._rate_limiter, verify_token
+            env, self.parts.key_ring, self.parts.rate_limiter, verify_token
         )
         self._cache_limits = CacheLimits(env, client)
         self.meter = GatewayMeter()
@@ -141,7 +141,7 @@ class Gateway:
                 call: Call = await self._call(request, operation, bucket, key)
                 begun = call
                 response = await unless_behind(self._client, handler(call))
-                response = guard.guard_response(call._pace.apply_to_response(response))
+                response = guard.guard_response(call.pace.apply_to_response(response))
         except S3Error as error:
             response = refusal(request, error)
             if response.status == 400 and error.code in _OF_TOKENS:
@@ -167,9 +167,9 @@ class Gateway:
         pace.apply_to_request(request)
         payload = Payload(self._env, request, signer) if has_body else self._no_payload
         call = Call(
-            self.parts, request, identity, operation, bucket, key, payload, files, _pace=pace
+            self.parts, request, identity, operation, bucket, key, payload, files, pace=pace
         )
-        await call._keep_rates()
+        await call.keep_rates()
         if bucket and operation != "CreateBucket":
             await call.open_bucket()
         if operation.startswith(_OF_WHAT_IS_THERE) and operation != "PutObject":
@@ -179,7 +179,7 @@ class Gateway:
     async def identify(self, request: Request) -> tuple[Identity, ChunkSigner | None]:
         """The user who has signed the request. Raises S3Error."""
         now_s = self._env.clock.wall_ns() / 1e9
-        ring, token = self.parts._key_ring, _session_tokens.token_of(request)
+        ring, token = self.parts.key_ring, _session_tokens.token_of(request)
         older = sigv2.claim_of(request)
         if older is not None:
             key = await ring.signer(older.access_key, token)

@@ -37,7 +37,7 @@ class Connection(connection.Connection):
         is_new: bool = True,
     ) -> Request:
         request = self._request = super()._requested(method, target, headers, reader, is_new=is_new)
-        request.still, self._spoke_s = self.still, self._env.clock.monotonic()
+        request.still, self._spoke_s = self.still, self.env.clock.monotonic()
         return request
 
     async def still(self) -> None:
@@ -46,8 +46,8 @@ class Connection(connection.Connection):
         The answer begins, and continues with white space. So it has to be a document with the
         status 200, even if the document reports an error.
         """
-        now_s = self._env.clock.monotonic()
-        if now_s < self._spoke_s + STILL_S or not self._takes_chunks:
+        now_s = self.env.clock.monotonic()
+        if now_s < self._spoke_s + STILL_S or not self.takes_chunks:
             return
         self._spoke_s = now_s
         # The client has left; the work goes on, since the client will ask again.
@@ -70,7 +70,7 @@ class Connection(connection.Connection):
             await super().answer(response)
             return
         self._is_begun = False  # the next request may be refused before it is read
-        if self._body is not None and not self._body.can_finish:
+        if self.body is not None and not self.body.can_finish:
             self._keeps = False
         body = response.body.removeprefix(xml.DECLARATION)
         await self.send(chunk(body), chunk(b""))

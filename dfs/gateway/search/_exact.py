@@ -106,19 +106,19 @@ class ExactSearcher(Searcher):
 
     async def page(self) -> Page:
         tops = dict(self._tops)
-        if not await self._add_volumes(tops, Found()) or has_missed():
+        if not await self.add_volumes(tops, Found()) or has_missed():
             raise _shard_is_away()
         self._tops = tops
         self._cursor = self._cursor.below(tops)
         for shard, own in finding.by_shard(tops.values(), self._cursor.after).items():
             self._shard, self._tops_in_shard = shard, own
-            is_done = await unless_away(self._client, own[0].inode, self._search_shard, None)
+            is_done = await unless_away(self.client, own[0].inode, self._search_shard, None)
             if is_done is None:
                 raise _shard_is_away()
             if not is_done and not self._certain():
                 raise self._needs_index()
             if not is_done or self._is_full():
-                matches = self._certain()[: self._wanted.limit]
+                matches = self._certain()[: self.wanted.limit]
                 last = self._cursor._replace(after=matches[-1].inode, is_complete=self._is_complete)
                 return Page(matches, last.text(self._query), self._is_complete)
         return Page(self._matches, None, self._is_complete)
@@ -128,14 +128,14 @@ class ExactSearcher(Searcher):
         return [one for one in self._matches if one.inode <= self._searched_to]
 
     def _is_full(self) -> bool:
-        return len(self._certain()) > self._wanted.limit
+        return len(self._certain()) > self.wanted.limit
 
     def _keep(self, match: Match) -> None:
         at = bisect.bisect_left(self._matches, match.inode, key=lambda one: one.inode)
         if at < len(self._matches) and self._matches[at].inode == match.inode:
             return
         self._matches.insert(at, match)
-        if len(self._matches) > self._page_hits:
+        if len(self._matches) > self.page_hits:
             self._matches.pop()
         else:
             memory_budget.take(match.node.weight)
@@ -150,7 +150,7 @@ class ExactSearcher(Searcher):
         for _ in range(REPORTS_AWAITED if self._may_use_index() else 0):
             if self._certain():
                 break
-            await self._client.env.clock.sleep(REPORT_S)
+            await self.client.env.clock.sleep(REPORT_S)
             if await self._by_index():
                 return True
         return False
@@ -159,9 +159,9 @@ class ExactSearcher(Searcher):
         self._searched_to = max([self._searched_to, *(one.inode for one in self._matches)])
 
     def _needs_index(self) -> QueryError:
-        need = "words need" if self._parts else "so large a folder needs"
-        remedy = "leave out the words" if self._parts else "search a smaller folder"
-        if self._client.rights is not None:
+        need = "words need" if self.parts else "so large a folder needs"
+        remedy = "leave out the words" if self.parts else "search a smaller folder"
+        if self.client.rights is not None:
             cause = f"{need} the index, which a volume's credential cannot use"
             return QueryError(cause, remedy, errno=errno.ENOTSUP)
         cause = f"{need} a search process, and none answers in time"
@@ -170,7 +170,7 @@ class ExactSearcher(Searcher):
     # -- the check of one file
 
     def _is_visible(self, node: Node) -> bool:
-        return self._is_listed(node) or node.inode in self._shared
+        return self.is_listed(node) or node.inode in self.shared_tops
 
     def _fits(self, node: Node) -> bool:
         query, file = self._query, node.attributes
@@ -186,21 +186,21 @@ class ExactSearcher(Searcher):
             return True
         readers = node.callers_for(READ)
         if readers and self._query.tags:
-            readers = await _tag_readers.among(self._client, node.ancestry, readers)
+            readers = await _tag_readers.among(self.client, node.ancestry, readers)
         if readers:
             with ignoring(errno.ENOENT):
-                return (await read_tags(self._client, node.inode)).satisfy(self._query)
+                return (await read_tags(self.client, node.inode)).satisfy(self._query)
         return False
 
     # -- by the index
 
     def _may_use_index(self) -> bool:
-        return self._client.rights is None
+        return self.client.rights is None
 
     async def _by_index(self) -> bool:
         """Each process goes on where the last one has failed."""
-        processes = await self._processes() if self._may_use_index() else []
-        with self._client.env.clock.move_on_after(finding.TIME_S):
+        processes = await self.processes() if self._may_use_index() else []
+        with self.client.env.clock.move_on_after(finding.TIME_S):
             for address, _ in processes:
                 while (candidates := await self._candidates(address)) is not None:
                     await self._check_all(candidates)
@@ -213,9 +213,9 @@ class ExactSearcher(Searcher):
         search = Search(
             words=query.words,
             reaches=finding.reaches_of(self._tops_in_shard),
-            kind=self._wanted.kind,
-            uid=self._wanted.uid,
-            limit=max(self._page_hits - len(self._certain()), AT_ONCE),
+            kind=self.wanted.kind,
+            uid=self.wanted.uid,
+            limit=max(self.page_hits - len(self._certain()), AT_ONCE),
         )
         asked = SearchExactly(
             search=search,
@@ -226,11 +226,11 @@ class ExactSearcher(Searcher):
         )
         try:
             answer = await _services.call_server(
-                self._client, self._shard, address, asked, timeout_s=ANSWER_S
+                self.client, self._shard, address, asked, timeout_s=ANSWER_S
             )
         except Failure as failure:
             text = "%s: the search process %s does not answer: %s"
-            log.info(text, self._client.env.name, address, failure.message)
+            log.info(text, self.client.env.name, address, failure.message)
             return None
         assert isinstance(answer, Candidates)
         return answer
@@ -247,7 +247,7 @@ class ExactSearcher(Searcher):
         for start in range(0, len(ordered), CHECKED_AT_ONCE):
             some = ordered[start : start + CHECKED_AT_ONCE]
             places = [(hit.folder, hit.name) for hit in some if hit.inode not in self._tops]
-            await _services.prefetch_names(self._client, self._shard, places)
+            await _services.prefetch_names(self.client, self._shard, places)
             await for_each(some, check, at_once=AT_ONCE)
             self._searched_to = some[-1].inode
         if candidates.scanned_to is None:
@@ -257,11 +257,11 @@ class ExactSearcher(Searcher):
 
     async def _check(self, hit: Hit, *, in_text: bool) -> None:
         if hit.inode not in self._tops:
-            self._ancestries.remember(hit.inode, hit.folder, hit.name)
-        async with aclosing(self._finder.all_by_id(hit.inode)) as names:
+            self.ancestries.remember(hit.inode, hit.folder, hit.name)
+        async with aclosing(self.finder.all_by_id(hit.inode)) as names:
             async for node in names:
-                by_name = self._counts(node, hit, in_text=False)
-                by_text = in_text and self._counts(node, hit, in_text=True)
+                by_name = self.counts(node, hit, in_text=False)
+                by_text = in_text and self.counts(node, hit, in_text=True)
                 if (by_name or by_text) and await self._has_tags(node):
                     self._keep(Match(node, "" if by_name else hit.snippet))
                     return
@@ -269,10 +269,10 @@ class ExactSearcher(Searcher):
     # -- by walking, which finds the same as an index, but for words
 
     async def _by_walking(self) -> bool:
-        if self._parts:
+        if self.parts:
             return False
-        with self._client.env.clock.move_on_after(finding.TIME_S):
-            if await self._walk_below(self._tops_in_shard):
+        with self.client.env.clock.move_on_after(finding.TIME_S):
+            if await self.walk_below(self._tops_in_shard):
                 self._end_shard()
                 return True
         return False
@@ -281,10 +281,10 @@ class ExactSearcher(Searcher):
         steps = folder.ancestry if folder.inode in self._tops else folder.ancestry[-1:]
         if folder.right_to(EXECUTE) is None:  # one that cannot be listed may have some that can
             return False
-        return not (await self._encrypted.cover(folder) or await self._is_ignored(steps))
+        return not (await self.encrypted.cover(folder) or await self._is_ignored(steps))
 
     async def _visit(self, node: Node) -> bool:
-        if node.inode <= self._searched_to or not (self._has_name(node) and self._is_visible(node)):
+        if node.inode <= self._searched_to or not (self.has_name(node) and self._is_visible(node)):
             return True
         if await self._has_tags(node) and not await self._is_ignored(node.ancestry[-1:]):
             self._keep(Match(node))
@@ -294,7 +294,7 @@ class ExactSearcher(Searcher):
         folders = (one.attributes.inode for one in steps if stat.S_ISDIR(one.attributes.mode))
         for folder in folders:
             with ignoring(errno.ENOENT):
-                if await attribute_of(self._client, folder, IGNORE, ROOT) is not None:
+                if await attribute_of(self.client, folder, IGNORE, ROOT) is not None:
                     return True
         return False
 

@@ -100,16 +100,16 @@ class Searcher:
         volumes: VolumeIndex | None = None,
     ) -> None:
         self._volumes, self._shard = volumes or VolumeIndex(client), client.shard
-        self._client, self._ancestries, self._finder = client, ancestries, finder
-        self._wanted = wanted._replace(words=wanted.words[:QUESTION_MAX])
+        self.client, self.ancestries, self.finder = client, ancestries, finder
+        self.wanted = wanted._replace(words=wanted.words[:QUESTION_MAX])
         self._tops = {top.inode: top for top in (*tops, *shared)}
-        self._shared = {top.inode: top for top in shared}
-        self._parts, self._found = words.name_forms(self._wanted.words), Found()
-        self._page_hits = wanted.limit + 1
-        self._encrypted = EncryptedFolders(client)
+        self.shared_tops = {top.inode: top for top in shared}
+        self.parts, self._found = words.name_forms(self.wanted.words), Found()
+        self.page_hits = wanted.limit + 1
+        self.encrypted = EncryptedFolders(client)
 
     async def find(self) -> Found:
-        if len(self._client.shards) == 1:
+        if len(self.client.shards) == 1:
             return await self._find_in_shard()
         parts = await self._in_all_shards(TIME_S)
         hits = (hit for part in parts for hit in part.files.values())
@@ -120,52 +120,52 @@ class Searcher:
         return self._found
 
     def _rank(self, hit: tuple[Node, str]) -> tuple[bool, int]:
-        return not self._has_name(hit[0]), -arrived_ns(hit[0].attributes)
+        return not self.has_name(hit[0]), -arrived_ns(hit[0].attributes)
 
     async def _in_all_shards(self, time_s: float) -> list[Found]:
         """Return what each shard has. The first one has the volumes whose own names fit."""
         named, tops = Found(in_contents=True), dict(self._tops)
-        with self._client.env.clock.move_on_after(time_s):
-            named.complete = await self._add_volumes(tops, named)
+        with self.client.env.clock.move_on_after(time_s):
+            named.complete = await self.add_volumes(tops, named)
         parts = [self._for_shard(*group) for group in by_shard(tops.values()).items()]
 
         async def search(part: Searcher) -> None:
-            await unless_away(self._client, next(iter(part._tops)), part._find_in_shard, None)
+            await unless_away(self.client, next(iter(part._tops)), part._find_in_shard, None)
 
         await for_each(parts, search)
         return [named, *(part._found for part in parts)]
 
     def _for_shard(self, shard: int, tops: Sequence[Node]) -> Searcher:
-        about = self._client, self._ancestries, self._finder, self._wanted
-        shared = [top for top in tops if top.inode in self._shared]
+        about = self.client, self.ancestries, self.finder, self.wanted
+        shared = [top for top in tops if top.inode in self.shared_tops]
         part = type(self)(*about, tops=tops, shared=shared, volumes=self._volumes)
         part._shard = shard
         return part
 
-    async def _add_volumes(self, tops: dict[int, Node], named: Found) -> bool:
+    async def add_volumes(self, tops: dict[int, Node], named: Found) -> bool:
         """Add the volumes below the tops that the person reaches. Returns whether all answer."""
         is_all = True
         for top in self._tops.values():
             for volume in await self._volumes.below(top.attributes):
                 finding = partial(self._reached, volume.root)
-                found = await unless_away(self._client, volume.root, finding, None)
+                found = await unless_away(self.client, volume.root, finding, None)
                 is_all &= found is not None
                 for node in found or ():
                     memory_budget.take(node.weight)
                     tops.setdefault(node.inode, node)
-                    if self._is_listed(node) and self._has_name(node):
+                    if self.is_listed(node) and self.has_name(node):
                         named.files[node.inode] = node, ""
         return is_all
 
     async def _reached(self, root: int) -> list[Node]:
         with ignoring(errno.ENOENT):
-            return [await self._finder.by_id(root)]
+            return [await self.finder.by_id(root)]
         return []
 
     async def _find_in_shard(self) -> Found:
         found = self._found
-        with self._client.env.clock.move_on_after(TIME_S):
-            for address, is_whole in await self._processes():
+        with self.client.env.clock.move_on_after(TIME_S):
+            for address, is_whole in await self.processes():
                 try:
                     has_names = await (
                         self._ask(address, in_text=False) if is_whole else self._walk()
@@ -175,12 +175,12 @@ class Searcher:
                     return found
                 except Failure as failure:
                     text = "%s: the search process %s does not answer: %s"
-                    log.info(text, self._client.env.name, address, failure.message)
+                    log.info(text, self.client.env.name, address, failure.message)
             found.complete = await self._walk()
         return found
 
-    async def _processes(self) -> list[tuple[str, bool]]:
-        status = await (await self._client.client_in(self._shard)).cluster_call(
+    async def processes(self) -> list[tuple[str, bool]]:
+        status = await (await self.client.client_in(self._shard)).cluster_call(
             GetSearch(), SearchStatus
         )
         return [(one.address, one.is_whole and not one.problem) for one in status.reports[:2]]
@@ -189,28 +189,28 @@ class Searcher:
         """Returns False if there are more than are wanted."""
         files = self._found.files
         if node.inode not in files:
-            if len(files) >= self._wanted.limit:
+            if len(files) >= self.wanted.limit:
                 return False
             memory_budget.take(node.weight)
             files[node.inode] = node, snippet
         return True
 
     def _fits(self, node: Node) -> bool:
-        wanted, found = self._wanted, node.attributes
+        wanted, found = self.wanted, node.attributes
         is_new = wanted.since_ns is None or found.mtime_ns >= wanted.since_ns
         is_of_kind = not wanted.kind or wanted.kind in kinds_of(found.mode, node.name)
         return is_new and is_of_kind and wanted.uid in (None, found.uid)
 
-    def _has_name(self, node: Node) -> bool:
+    def has_name(self, node: Node) -> bool:
         names = words.forms(node.name.decode(errors="replace"))
-        matches = (any(form in name for form in part for name in names) for part in self._parts)
+        matches = (any(form in name for form in part for name in names) for part in self.parts)
         return all(matches) and self._fits(node)
 
     # -- by the index
 
     async def _ask(self, address: str, *, in_text: bool) -> bool:
         """Returns whether all hits are added."""
-        wanted, offset, limit = self._wanted, 0, self._page_hits
+        wanted, offset, limit = self.wanted, 0, self.page_hits
         reaches = reaches_of(self._tops.values())
         while True:
             asked = Search(
@@ -224,7 +224,7 @@ class Searcher:
                 limit=limit,
             )
             answer = await _services.call_server(
-                self._client, self._shard, address, asked, timeout_s=ANSWER_S
+                self.client, self._shard, address, asked, timeout_s=ANSWER_S
             )
             assert isinstance(answer, Hits)
             for start in range(0, len(answer.hits), AT_ONCE):
@@ -241,10 +241,10 @@ class Searcher:
 
         async def check(at: int) -> None:
             hit = hits[at]
-            self._ancestries.remember(hit.inode, hit.folder, hit.name)
-            async with aclosing(self._finder.all_by_id(hit.inode)) as names:
+            self.ancestries.remember(hit.inode, hit.folder, hit.name)
+            async with aclosing(self.finder.all_by_id(hit.inode)) as names:
                 async for node in names:
-                    if self._counts(node, hit, in_text):
+                    if self.counts(node, hit, in_text):
                         nodes[at] = node
                         return
 
@@ -252,16 +252,16 @@ class Searcher:
         await for_each(unknown, check)
         return nodes
 
-    def _is_listed(self, node: Node) -> bool:
+    def is_listed(self, node: Node) -> bool:
         is_below = any(step.attributes.inode in self._tops for step in node.ancestry[:-1])
         above = node.parent if is_below else None
         return above is not None and above.right_to(READ | EXECUTE) is not None
 
-    def _counts(self, node: Node, hit: Hit, in_text: bool) -> bool:
-        if not (self._is_listed(node) or node.inode in self._shared):
+    def counts(self, node: Node, hit: Hit, in_text: bool) -> bool:
+        if not (self.is_listed(node) or node.inode in self.shared_tops):
             return False
         if not in_text:
-            return self._has_name(node)
+            return self.has_name(node)
         found = node.attributes
         is_same = (found.data_version, found.ctime_ns) == (hit.data_version, hit.ctime_ns)
         return is_same and node.right_to(READ) is not None and self._fits(node)
@@ -270,26 +270,26 @@ class Searcher:
 
     async def _walk(self) -> bool:
         """Returns whether all hits are added."""
-        if not all(self._add(top) for top in self._shared.values() if self._has_name(top)):
+        if not all(self._add(top) for top in self.shared_tops.values() if self.has_name(top)):
             return False
-        return await self._walk_below(self._tops.values())
+        return await self.walk_below(self._tops.values())
 
     async def _enters(self, folder: Node) -> bool:
         is_listable = folder.right_to(READ | EXECUTE) is not None
-        return is_listable and not await self._encrypted.cover(folder)
+        return is_listable and not await self.encrypted.cover(folder)
 
     async def _visit(self, node: Node) -> bool:
         """Add it if it is a hit. Returns False if the walk is to end."""
-        return not self._has_name(node) or self._add(node)
+        return not self.has_name(node) or self._add(node)
 
-    async def _walk_below(self, tops: Iterable[Node]) -> bool:
+    async def walk_below(self, tops: Iterable[Node]) -> bool:
         pending, seen = deque(top for top in tops if top.is_folder), {*self._tops}
         while pending:
             await trio.lowlevel.checkpoint()
             if not await self._enters(folder := pending.popleft()):
                 continue
             with ignoring(errno.ENOENT, errno.ENOTDIR):
-                async for entry in listed(self._client, folder.inode, stand_ins=True):
+                async for entry in listed(self.client, folder.inode, stand_ins=True):
                     node = folder.below(entry.name, entry.attributes)
                     if node is None or shard_of(node.inode) != shard_of(folder.inode):
                         continue
@@ -311,18 +311,18 @@ class RecentSearcher(Searcher):
     _is_walking = False
 
     async def newest(self) -> list[Node]:
-        if len(self._client.shards) == 1:
+        if len(self.client.shards) == 1:
             await self._find_in_shard()
         else:
             for part in await self._in_all_shards(RECENT_WALK_S):
                 self._found.files |= part.files
-        return self._by_time()[: self._wanted.limit]
+        return self._by_time()[: self.wanted.limit]
 
     async def _find_in_shard(self) -> Found:
-        clock = self._client.env.clock
-        self._page_hits = max(self._page_hits, AT_ONCE)
+        clock = self.client.env.clock
+        self.page_hits = max(self.page_hits, AT_ONCE)
         with clock.move_on_after(RECENT_INDEX_S), suppress(Failure):
-            for address, is_whole in await self._processes():
+            for address, is_whole in await self.processes():
                 if is_whole:
                     await self._ask(address, in_text=False)
                     return self._found
@@ -340,10 +340,10 @@ class RecentSearcher(Searcher):
             return super()._add(node, snippet)
         files = self._found.files
         files[node.inode] = node, snippet
-        if len(files) > self._wanted.limit:
+        if len(files) > self.wanted.limit:
             del files[self._by_time()[-1].inode]
         return True
 
-    def _has_name(self, node: Node) -> bool:
+    def has_name(self, node: Node) -> bool:
         is_hidden = any(step.name.startswith((b".", b"~$")) for step in node.ancestry)
         return not is_hidden and node.name not in _OF_DESKTOPS and self._fits(node)

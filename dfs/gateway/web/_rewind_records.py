@@ -56,7 +56,7 @@ class GatewayRecords:
         return {*map(int, teams), *await self._objects.bucket_directories()}
 
     async def locked_names(self) -> Container[tuple[int, bytes]]:
-        found = await self._locks._living() if self._is_readable else []
+        found = await self._locks.living() if self._is_readable else []
         return {(one.folder, one.name) for one in found if await self._locks.is_in_force(one)}
 
     async def has_left(self, uid: int) -> bool:

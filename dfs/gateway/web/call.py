@@ -78,7 +78,7 @@ class Call:
     began_ns: int = field(init=False)  # before anything was read for the answer
     held: list[tuple[int, str]] = field(default_factory=list)  # uid and token of submitted locks
     used_shares: dict[str, Right] = field(default_factory=dict)  # by id
-    _pace: Pace = field(default_factory=Pace)
+    pace: Pace = field(default_factory=Pace)
 
     def __post_init__(self) -> None:
         self.began_ns = self.parts.env.clock.wall_ns()

@@ -47,19 +47,19 @@ class _Anchors(Shares):
 
     async def at(self, inode: int, folder: int, name: bytes) -> list[Share]:
         """Return the anchors without an identity that may be this file's."""
-        found = [*await self._listed(f"inode-{inode}"), *await self._listed(name_key(folder, name))]
+        found = [*await self.listed(f"inode-{inode}"), *await self.listed(name_key(folder, name))]
         return [anchor for anchor in found if not anchor.identity]
 
     async def of(self, identity: int) -> list[Share]:
-        return await self._listed(identity_key(identity)) if identity else []
+        return await self.listed(identity_key(identity)) if identity else []
 
     async def put(self, old: Share, new: Share) -> None:
         """Change an anchor, and list it under its new place."""
-        await self._list(new)
-        await self._shares.change(old.id, lambda found: new if found == old else found)
+        await self.add_to_lists(new)
+        await self.documents.change(old.id, lambda found: new if found == old else found)
         for key in self._lists_of(old):
             if key not in self._lists_of(new):
-                await self._unlist(key, old.id)
+                await self.remove_from_list(key, old.id)
 
     async def update(self, share: Share, **fields: int) -> None:
         await self.put(share, msgspec.structs.replace(share, **fields))

@@ -122,19 +122,19 @@ class Gateway:
             request.who = str(principal.account.uid)
             origin.identify(principal.account.uid)
             if principal.token_name:
-                origin._identify_device(principal.token_name)
+                origin.identify_device(principal.token_name)
         elif not route.is_open:
             raise authentication.unknown()
         call = Call(self.parts, request, segments, principal)
         if principal is not None and _is_rate_limited(route):
-            limiter = self.parts._rate_limiter
-            await limiter.admit(await limiter.limits_of(principal.account.uid), call._pace)
-        call._pace.apply_to_request(request)
+            limiter = self.parts.rate_limiter
+            await limiter.admit(await limiter.limits_of(principal.account.uid), call.pace)
+        call.pace.apply_to_request(request)
         guard = TransferGuard(self._env, call.is_still_allowed)
         guard.guard_request(request)
         answer = await unless_behind(self._client, route.handler(call))
         if isinstance(answer, Response):
-            answer = call._pace.apply_to_response(answer)
+            answer = call.pace.apply_to_response(answer)
             return guard.guard_response(answer) if route.is_guarded else answer
         return Response(204) if answer is None else json_response(answer, route.status)
 

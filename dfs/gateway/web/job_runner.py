@@ -81,7 +81,7 @@ class Run:
         done, of, size = self._progress.done, self._progress.of, self._progress.bytes
         job = replace(self._job, done=done, of=of, bytes=size)
         top, now_ns = self._call.principal.top, self._env.clock.wall_ns()
-        return Record(self._order._kind, self._digest, top, job, now_ns)
+        return Record(self._order.kind, self._digest, top, job, now_ns)
 
     def claim(self) -> None:
         """Claim the memory for the order and its results. Raises OverloadedError."""

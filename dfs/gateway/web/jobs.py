@@ -62,7 +62,7 @@ class Order(Struct, forbid_unknown_fields=True):
     rewind: RewindOrder | UnsetType = UNSET
 
     @property
-    def _kind(self) -> Do:
+    def kind(self) -> Do:
         """For rights and records, a rewind counts as another kind of job."""
         if self.do != "rewind":
             return self.do

@@ -35,5 +35,5 @@ class Form(FormReader):
     def _on_part(self) -> None:
         super()._on_part()
         self._parts += 1
-        if self._has_ended or self._parts > FIELDS_MAX:
+        if self.has_ended or self._parts > FIELDS_MAX:
             raise self._refusal()

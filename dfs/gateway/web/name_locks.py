@@ -111,7 +111,7 @@ class NameLocks:
     async def below(self, folder: int) -> list[Lock]:
         """Return the locks on all that is in a folder."""
         found = list[Lock]()
-        for lock in await self._living():
+        for lock in await self.living():
             finding = partial(self._ancestries.first, lock.folder or folder)
             path = await unless_away(self._client, lock.folder, finding, instead=())
             found += [lock] * (
@@ -150,7 +150,7 @@ class NameLocks:
 
     async def take(self, above: Ancestry, name: bytes, lock: Lock, tree: int = 0) -> None:
         """Add a lock. Raises 423 and 409."""
-        if sum(one.uid == lock.uid for one in await self._living()) >= EACH_MAX:
+        if sum(one.uid == lock.uid for one in await self.living()) >= EACH_MAX:
             raise WebError(409, "too_many", f"You have {EACH_MAX} locks.", "Close some files.")
 
         def conflicts(others: list[Lock] | Locks) -> list[Lock]:
@@ -187,7 +187,7 @@ class NameLocks:
             await self._documents.remove_if(key, lambda found: not found)
         return locks
 
-    async def _living(self) -> list[Lock]:
+    async def living(self) -> list[Lock]:
         table, now_ns = await self._documents.all(), self._env.clock.wall_ns()
         return [lock for locks in table.values() for lock in locks if lock.ends_ns > now_ns]
 

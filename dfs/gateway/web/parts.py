@@ -69,7 +69,7 @@ class Parts:
         self.factors = Factors(env, self.accounts)
         self.invitations = Invitations(env, self.accounts)
         self.login_checks = LoginChecks(env, self.accounts, self.passwords, self.factors, client)
-        self._rate_limiter = RateLimiter(env, client)
+        self.rate_limiter = RateLimiter(env, client)
 
         self.shares = Shares(env, client)
         self.cache_limits = CacheLimits(env, client)

@@ -42,7 +42,7 @@ def jobs_of(parts: Parts) -> list[Periodic]:
     return [
         parts.uploads.job,
         parts.share_rights.replacements.job,
-        parts.shares._terms.job,
+        parts.shares.terms.job,
         parts.login_checks.counts.job,
         *parts.comments.jobs,
         ExpiredRecords(parts.client, parts.sessions, parts.shares, parts.comments.anchors).job,

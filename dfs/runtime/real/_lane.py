@@ -69,8 +69,8 @@ def open_compiled(
     """With its first argument bound, this is an `OpenLane`."""
     session = None
     if isinstance(stream, CompiledTlsStream):
-        session = stream._session
-        stream = stream._stream
+        session = stream.session
+        stream = stream.stream
     if not isinstance(stream, RealStream):
         return None
     try:

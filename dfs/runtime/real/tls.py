@@ -33,55 +33,55 @@ class CompiledTlsStream:
     """A `TlsStream` for a socket, which it owns. Call `begin` first."""
 
     def __init__(self, stream: RealStream, context: object) -> None:
-        self._stream = stream
-        self._session = _tls.Session(context, stream.fileno())
+        self.stream = stream
+        self.session = _tls.Session(context, stream.fileno())
         self._awaited: int | None = None  # the descriptor for which `recv_in_thread` waits
 
     @property
     def peer(self) -> str:
-        return self._stream.peer
+        return self.stream.peer
 
     @property
     def is_loopback(self) -> bool:
-        return self._stream.is_loopback
+        return self.stream.is_loopback
 
     @property
     def version(self) -> str:
-        return self._session.version().removeprefix("TLSv")
+        return self.session.version().removeprefix("TLSv")
 
     @property
     def carried_bytes(self) -> int:
-        return self._session.carried_bytes()
+        return self.session.carried_bytes()
 
     def peer_certificate(self) -> bytes:
-        return self._session.peer_certificate()
+        return self.session.peer_certificate()
 
     async def begin(self) -> None:
-        while need := self._session.handshake():
-            await (self._stream.wait_readable if need == "read" else self.wait_writable)()
+        while need := self.session.handshake():
+            await (self.stream.wait_readable if need == "read" else self.wait_writable)()
 
     def send_nowait(self, buffers: Sequence[Buffer]) -> int:
-        return self._session.send(buffers)
+        return self.session.send(buffers)
 
     async def wait_writable(self) -> None:
-        await self._stream.wait_writable()
+        await self.stream.wait_writable()
 
     def recv_nowait(self, buffer: memoryview) -> int | None:
-        return self._session.receive(buffer)
+        return self.session.receive(buffer)
 
     async def wait_readable(self) -> None:
-        if self._session.is_readable():
+        if self.session.is_readable():
             await trio.lowlevel.checkpoint()
         else:
-            await self._stream.wait_readable()
+            await self.stream.wait_readable()
 
     def wait_in_place(self, *, is_shared: bool, within_s: float = math.inf) -> bool:
-        if self._session.is_readable():
+        if self.session.is_readable():
             return False
-        return self._stream.wait_in_place(is_shared=is_shared, within_s=within_s)
+        return self.stream.wait_in_place(is_shared=is_shared, within_s=within_s)
 
     def wake(self) -> None:
-        self._stream.wake()
+        self.stream.wake()
 
     async def recv_in_thread(self, buffer: memoryview) -> int | None:
         """Like `recv_nowait`, but waits up to 50 ms to fill the buffer, while other tasks run.
@@ -89,27 +89,27 @@ class CompiledTlsStream:
         After a cancelled call it is unknown how much was received: close the stream.
         """
         try:
-            self._awaited, has_thread = self._session.begin_fill(buffer)
+            self._awaited, has_thread = self.session.begin_fill(buffer)
             if not has_thread:
-                trio.lowlevel.start_thread_soon(self._session.serve, lambda _: None, "tls")
+                trio.lowlevel.start_thread_soon(self.session.serve, lambda _: None, "tls")
         except OSError, RuntimeError:  # the process may have no more descriptors or threads
             self._awaited = None
-            return self._session.end_fill() or self.recv_nowait(buffer)
+            return self.session.end_fill() or self.recv_nowait(buffer)
         try:
             with suppress(trio.ClosedResourceError):
                 await trio.lowlevel.wait_readable(self._awaited)
         finally:
             self._awaited = None
-            received = self._session.end_fill()
+            received = self.session.end_fill()
         return received
 
     def interrupt(self) -> None:
         """Make `recv_in_thread` return what it has. Its buffer does not change after this call."""
-        self._session.interrupt_fill()
+        self.session.interrupt_fill()
 
     def close(self) -> None:
         awaited, self._awaited = self._awaited, None
         if awaited is not None:
             trio.lowlevel.notify_closing(awaited)
-        self._session.close()
-        self._stream.close()
+        self.session.close()
+        self.stream.close()

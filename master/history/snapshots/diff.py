@@ -45,7 +45,7 @@ def handlers(tables: Readable) -> Handlers:
     }
 
 
-class _Side:
+class Side:
     """What has a name in one snapshot, or in the present (0). Raises ENOENT if it is removed."""
 
     def __init__(self, tables: Readable, number: int) -> None:
@@ -68,7 +68,7 @@ class _Side:
 
 def touched(tables: Readable, asked: ListTouched) -> Touched:
     """See `ListTouched`."""
-    older, newer = _Side(tables, asked.older), _Side(tables, asked.newer)
+    older, newer = Side(tables, asked.older), Side(tables, asked.newer)
     holder = asked.holder or holder_below(tables, asked.newer or NUMBER_END)
     found = list(islice(past.held_by(tables, holder, asked.after), PAGE)) if holder > 0 else []
     pairs = list(_other_entries(older, newer, found))
@@ -87,7 +87,7 @@ def holder_below(tables: Readable, number: int) -> int:
 
 
 def _other_entries(
-    older: _Side, newer: _Side, found: list[past.Old]
+    older: Side, newer: Side, found: list[past.Old]
 ) -> Iterator[tuple[Entry | None, Entry | None]]:
     for at in (old.row_key for old in found if old.table == DENTRIES):
         before, after = (side.entry(at, side.rows.get(DENTRIES, at)) for side in (older, newer))
@@ -95,17 +95,17 @@ def _other_entries(
             yield before, after
 
 
-def _changed_inodes(older: _Side, newer: _Side, found: list[past.Old]) -> Iterator[int]:
+def _changed_inodes(older: Side, newer: Side, found: list[past.Old]) -> Iterator[int]:
     for table, at, _ in (old for old in found if old.table in (INODES, XATTRS)):
         before, after = older.inode(key_number(at)), newer.inode(key_number(at))
         if before is None or after is None:
             continue
         other_xattr = table == XATTRS and older.rows.get(table, at) != newer.rows.get(table, at)
-        if other_xattr or _state(before) != _state(after):
+        if other_xattr or compared_fields(before) != compared_fields(after):
             yield after.number
 
 
-def _state(inode: Inode) -> tuple[object, ...]:
+def compared_fields(inode: Inode) -> tuple[object, ...]:
     """Return what counts as a change. What follows from other names does not."""
     access = inode.mode, inode.uid, inode.gid, inode.acl, inode.default_acl, inode.flags
     data = inode.size_bytes, inode.mtime_ns, inode.data_version
@@ -114,7 +114,7 @@ def _state(inode: Inode) -> tuple[object, ...]:
 
 def entries(tables: Readable, asked: ReadEntries) -> Entries:
     """See `ReadEntries`."""
-    side, wanted = _Side(tables, asked.snapshot), frozenset(asked.wanted)
+    side, wanted = Side(tables, asked.snapshot), frozenset(asked.wanted)
     first, last = range_of(asked.directory) if 0 < asked.directory < NUMBER_END else (b"", _LAST)
     start = max(first, asked.start)
     end = _end_of_page(tables, start, last)
@@ -134,5 +134,5 @@ def _end_of_page(tables: Readable, start: bytes, last: bytes) -> bytes:
 
 def parents(tables: Readable, asked: GetParents) -> Parents:
     """See `GetParents`."""
-    found = map(_Side(tables, asked.snapshot).inode, asked.directories[:PAGE])
+    found = map(Side(tables, asked.snapshot).inode, asked.directories[:PAGE])
     return Parents(tuple(0 if inode is None else inode.parent for inode in found))

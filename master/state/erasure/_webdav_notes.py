@@ -10,7 +10,7 @@ import errno
 from dfs.errors import ignoring
 from dfs.messages.common import Done
 from dfs.namespace._vacated import VACATED
-from dfs.namespace.xattrs import _remove_unchecked
+from dfs.namespace.xattrs import remove_unchecked
 from dfs.rpc.codec import Message
 from master.state import effects
 from master.state.transaction import Transaction
@@ -25,6 +25,6 @@ class DropVacated(Message, tag=1471):
 def drop_vacated(transaction: Transaction, command: DropVacated) -> Done:
     rows = transaction.rows()
     with ignoring(errno.ENOENT, errno.ENODATA):
-        _remove_unchecked(rows, rows.inode(command.folder), VACATED)
+        remove_unchecked(rows, rows.inode(command.folder), VACATED)
         effects.carry_out(transaction, rows, has_trash=False)
     return Done()

@@ -77,7 +77,7 @@ class Eraser(Past):
         self._sweeping = sorted(snapshots.deleting(tables), reverse=True)
 
     def goes(self, inode: int) -> bool:
-        tables = self._tables
+        tables = self.tables
         return records.is_taken(tables, self._number, inode) and not past.is_named(tables, inode)
 
     # -- names
@@ -85,7 +85,7 @@ class Eraser(Past):
     def erase_name(self, row_key: bytes) -> None:
         directory, before = key_number(row_key), 0
         is_going = self.goes(directory)
-        for number, value in past.values_of(self._tables, DENTRIES, row_key):
+        for number, value in past.values_of(self.tables, DENTRIES, row_key):
             if value is not None:
                 inode, cookie = decode_entry(value)
                 if is_going or self.goes(inode):
@@ -97,24 +97,24 @@ class Eraser(Past):
         self._drop_if_never_there(DENTRIES, row_key)
 
     def _unlist(self, row_key: bytes, inode: int) -> None:
-        for number, value in past.values_of(self._tables, DIRINDEX, row_key):
+        for number, value in past.values_of(self.tables, DIRINDEX, row_key):
             if value is not None and decode_index(value)[0] == inode:
                 self._mark_absent(Old(DIRINDEX, row_key, number))
         self._drop_if_never_there(DIRINDEX, row_key)
 
     def _mark_absent(self, old: Old) -> None:
         """Without the record, its snapshots would show the name's next file."""
-        self._tables.put(SETTINGS, PAST + old.encode(), encode_blob(b""))
+        self.tables.put(SETTINGS, PAST + old.encode(), encode_blob(b""))
 
     def _drop_if_never_there(self, table: str, row_key: bytes) -> None:
-        values = past.values_of(self._tables, table, row_key)
-        if self._tables.get(table, row_key) is None and not any(value for _, value in values):
+        values = past.values_of(self.tables, table, row_key)
+        if self.tables.get(table, row_key) is None and not any(value for _, value in values):
             for number, _ in values:
                 self._drop_anywhere(Old(table, row_key, number))
 
     def _uncount(self, directory: int, child: int, *, after: int, last: int) -> None:
         """Take a name out of its directory's counts, in the snapshots after one up to another."""
-        tables = self._tables
+        tables = self.tables
         newest, spared = (next(snapshots.up_to(tables, one), None) for one in (last, after))
         if newest is None or newest.number <= after:
             return  # only removed snapshots had the name
@@ -135,8 +135,8 @@ class Eraser(Past):
     def _separate(self, inode: int, snapshot: int) -> None:
         """Give an inode a record that serves this snapshot, and no later one."""
         old = Old(INODES, key(inode), snapshot)
-        if self._tables.get(SETTINGS, PAST + old.encode()) is None:
-            self._record(old, AsOf(self._tables, snapshot).get(INODES, key(inode)))
+        if self.tables.get(SETTINGS, PAST + old.encode()) is None:
+            self.record(old, AsOf(self.tables, snapshot).get(INODES, key(inode)))
 
     # -- other rows
 
@@ -145,19 +145,19 @@ class Eraser(Past):
 
         All of its own go first. No snapshot has it then, so freeing it records nothing new.
         """
-        olds = list(past.of_inode(self._tables, INODES, inode))
+        olds = list(past.of_inode(self.tables, INODES, inode))
         for table in ROW_TABLES:
             if table != INODES and len(olds) < budget:
-                olds += islice(past.of_inode(self._tables, table, inode), budget - len(olds))
+                olds += islice(past.of_inode(self.tables, table, inode), budget - len(olds))
         for old in olds:
             self._drop_anywhere(old)
-        self._count_contents()
+        self.count_contents()
         return len(olds)
 
     def _drop_anywhere(self, old: Old) -> None:
         """Drop a record, under whichever snapshot it stands in the index."""
-        tables, encoded = self._tables, old.encode()
+        tables, encoded = self.tables, old.encode()
         existing = (one.number for one in snapshots.up_to(tables, old.number))
         holders = heapq.merge(existing, self._sweeping, reverse=True)
         indexed = (one for one in holders if tables.get(SETTINGS, INDEX + key(one) + encoded))
-        self._drop(old, next(indexed, old.number))
+        self.drop(old, next(indexed, old.number))

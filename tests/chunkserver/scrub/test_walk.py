@@ -174,7 +174,7 @@ def test_an_unreadable_replica_is_set_aside_and_reported(expected_logs: Expected
     async def main(s: Scrubbed) -> None:
         await s.fill(3)
         await s.store.stop()
-        s.store._open.close(s.store.find(1))
+        s.store.open_replicas.close(s.store.find(1))
         for slot in range(SLOTS):
             s.media.flip_bit(PATH.format(1), slot * SLOT_BYTES + 30)
         await s.pass_through()
@@ -214,7 +214,7 @@ def test_a_vanished_file_is_noticed(is_open: bool, expected_logs: ExpectedLogs) 
         await s.fill(3)
         if not is_open:
             await s.store.stop()
-            s.store._open.close(s.store.find(1))
+            s.store.open_replicas.close(s.store.find(1))
         s.media.unlink(PATH.format(1))
         await s.pass_through()
         assert not s.store.has(1)
@@ -269,7 +269,7 @@ def test_a_header_that_the_disk_cannot_read_is_one_read_error(expected_logs: Exp
     async def main(s: Scrubbed) -> None:
         await s.fill(2)
         await s.store.stop()
-        s.store._open.close(s.store.find(1))
+        s.store.open_replicas.close(s.store.find(1))
         s.media.spoil(PATH.format(1), 0, SLOTS * SLOT_BYTES)
         for _ in range(3):
             with pytest.raises(Failure) as caught:
@@ -294,7 +294,7 @@ def test_a_copy_takes_the_place_of_a_replica_with_an_unreadable_header(
 
     async def main(s: Scrubbed) -> None:
         await s.fill(2)
-        s.store._open.close(s.store.find(1))
+        s.store.open_replicas.close(s.store.find(1))
         s.media.spoil(PATH.format(1), 0, SLOTS * SLOT_BYTES)
         await ResyncMember(s.store, "node:1").fence(1, 2, joining=True)
         assert s.store.version_of(1) == 2

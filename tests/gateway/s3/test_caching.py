@@ -2,7 +2,7 @@
 
 import json
 
-from dfs.gateway.s3.store.buckets import _CACHE_SETTING
+from dfs.gateway.s3.store.buckets import CACHE_SETTING
 from tests.gateway.s3.requests import anonymous
 from tests.gateway.s3.simulated import BUCKET, run, whole
 
@@ -21,7 +21,7 @@ async def seen(program, target, header="Cache-Control", **headers):
 
 
 async def cache_for(program, seconds):
-    setting = {_CACHE_SETTING: seconds}
+    setting = {CACHE_SETTING: seconds}
     await program.gateway.parts.buckets.change(BUCKET, lambda one: one.settings.update(setting))
 
 

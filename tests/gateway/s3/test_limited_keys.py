@@ -163,7 +163,7 @@ def test_a_temporary_key_expires_and_ends_with_its_parent(tmp_path, monkeypatch)
 
         parent = await new_key(s.gateway, ALICE)
         child = await parent.assume()
-        await s.parts._key_ring.remove(parent.access_key)
+        await s.parts.key_ring.remove(parent.access_key)
         assert await child.tries("GET", "/") == "InvalidAccessKeyId"
         await s.parts.keys.create(Key(parent.secret, ALICE, ALICE), None, parent.access_key)
         assert await child.tries("GET", "/") == "InvalidToken"

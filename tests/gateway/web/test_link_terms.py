@@ -28,7 +28,7 @@ async def shown(user):
 
 async def flush(site):
     for gateway in site.gateways:
-        await gateway.parts.shares._terms.flush()
+        await gateway.parts.shares.terms.flush()
 
 
 def test_downloads_of_all_gateways_are_counted_but_no_pages_or_later_ranges(tmp_path):
@@ -48,7 +48,7 @@ def test_downloads_of_all_gateways_are_counted_but_no_pages_or_later_ranges(tmp_
         await visitor.ask("GET", file)
         await ann.good("DELETE", target)
         await flush(site)
-        assert await site.gateways[0].parts.shares._terms.documents.names() == []
+        assert await site.gateways[0].parts.shares.terms.documents.names() == []
 
     on_site(tmp_path, work)
 
@@ -104,7 +104,7 @@ def test_only_its_visitor_resumes_the_last_download_and_no_preview_evades_it(tmp
 def test_a_limited_link_whose_removal_was_interrupted_serves_nothing(tmp_path):
     async def work(site):
         ann, path, _ = await linked(site, max_downloads=1)
-        await site.gateways[0].parts.shares._terms.documents.remove((await shown(ann))["share_id"])
+        await site.gateways[0].parts.shares.terms.documents.remove((await shown(ann))["share_id"])
         assert await status(site.stranger(1), f"{path}?download") == 404
 
     on_site(tmp_path, work)

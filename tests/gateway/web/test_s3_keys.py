@@ -39,9 +39,9 @@ def test_a_person_makes_and_removes_a_key_on_the_page(tmp_path):
         page = (await bob.post("/account/s3-keys", **form)).data.decode()
         key = Holder(s3_of(site), *re.findall('class="secret">(.*?)<', page))
         assert await (await key.assume()).tries("PUT", "/two") == DENIED
-        await key.gateway.parts._key_ring.set_self_made_buckets(allowed=True)
+        await key.gateway.parts.key_ring.set_self_made_buckets(allowed=True)
         assert [await key.tries("PUT", name) for name in ("/two", "/three")] == [OK, DENIED]
-        await key.gateway.parts._key_ring.set_self_made_buckets(allowed=False)
+        await key.gateway.parts.key_ring.set_self_made_buckets(allowed=False)
         assert [await key.tries("PUT", name) for name in ("/two", "/one")] == [OK, DENIED]
         page = (await bob.ask("GET", "/account")).data.decode()
         assert "&lt;b&gt;backup" in page

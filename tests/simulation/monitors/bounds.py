@@ -63,7 +63,7 @@ class BoundsMonitor:
     def _open(self, store: Store) -> None:
         limit, turns = store._limits.max_open_replicas, store.turns
         if store.open_count > limit:  # those in use may be more
-            entries = [store._index[handle] for handle in store._open]
+            entries = [store.index[handle] for handle in store.open_replicas]
             used = [e for e in entries if turns.busy(e.handle) or (e.replica and e.replica.pins)]
             self._within("open replicas", store.open_count, limit + len(used))
 

@@ -108,7 +108,7 @@ class ChunkMonitor:
     def _file(self, name: str, handle: int) -> Inode | None:
         """The file of the replica, as that node's index knows it."""
         server = self._stage.cluster.storing[name]
-        entry = server.store._index.get(handle)
+        entry = server.store.index.get(handle)
         media = self._stage.world.disk(name)
         path = "" if entry is None else entry.directory.replica_path(handle)
         return media.inode(path) if path and media.exists(path) else None
@@ -360,14 +360,14 @@ class ChunkMonitor:
 
     def _is_fence(self, tables: Tables, name: str, handle: int) -> bool:
         """Whether the replica is one that the first write of a fresh chunk replaces."""
-        entry = self._stage.cluster.storing[name].store._index.get(handle)
+        entry = self._stage.cluster.storing[name].store.index.get(handle)
         is_joining = entry is not None and entry.state is ReplicaState.JOINING
         chunk = queries.chunk_by_handle(tables, handle) if is_joining else None
         return chunk is not None and chunk.fresh
 
     def _is_spare(self, name: str, directory: DataDir, handle: int) -> bool:
         """Whether the server has a newer replica of the chunk on another disk."""
-        entry = self._stage.cluster.storing[name].store._index.get(handle)
+        entry = self._stage.cluster.storing[name].store.index.get(handle)
         return entry is not None and entry.directory is not directory
 
     def _clocks_are_wrong(self) -> bool:

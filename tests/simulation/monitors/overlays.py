@@ -63,7 +63,7 @@ class OverlayMonitor(SnapshotMonitor):
         length = (blocks & WATCHED).bit_length() * BLOCK_BYTES
         for replica in chunk.replicas if chunk.recipe is None else ():
             name = f"chunkserver-{replica.server}"
-            entry = self._stage.cluster.storing[name].store._index.get(chunk.handle)
+            entry = self._stage.cluster.storing[name].store.index.get(chunk.handle)
             if entry is None or (entry.version, entry.state) != (
                 chunk.version,
                 ReplicaState.SETTLED,

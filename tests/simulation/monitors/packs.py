@@ -85,7 +85,7 @@ class PackMonitor(SnapshotMonitor):
 
     def _check_unpacked(self, command: CommitUnpacked) -> None:
         for name in (f"chunkserver-{server}" for server in command.servers):
-            entry = self._stage.cluster.storing[name].store._index.get(command.handle)
+            entry = self._stage.cluster.storing[name].store.index.get(command.handle)
             if entry is not None and entry.version == command.version:
                 about = name, entry, min(entry.length_bytes, WATCHED_BYTES)
                 if (found := self._bytes(*about)) is None:

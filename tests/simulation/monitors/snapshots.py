@@ -79,7 +79,7 @@ class SnapshotMonitor:
         return why
 
     def _freeze(self, record: snapshots.Record, chunk: Chunk, length: int, name: str) -> None:
-        entry = self._stage.cluster.storing[name].store._index.get(chunk.handle)
+        entry = self._stage.cluster.storing[name].store.index.get(chunk.handle)
         if entry is None or (entry.version, entry.state) != (chunk.version, ReplicaState.SETTLED):
             return
         found = self._bytes(name, entry, length)

@@ -35,7 +35,7 @@ def close_without_a_flush(taps: Taps) -> None:
 @mutant("turns", "files hold", seeds=8)
 def keep_stale_pieces(taps: Taps) -> None:
     """What was read once is read from memory, whatever others have written since."""
-    taps.replace(FileState, "_invalidate", lambda self: None)
+    taps.replace(FileState, "invalidate", lambda self: None)
     taps.replace(ReadCache, "drop", lambda self, inode: None)
 
 

@@ -138,8 +138,8 @@ def own_beside_readers(taps: Taps) -> None:
         original: Callable[..., Any], self: Any, inode: int, *, own: bool, directory: bool
     ) -> Any:
         if own and not self.owned_by_others(inode):
-            for other in list(self._leases.table.holders(inode)):
-                self._leases.table.take_back(other, (inode,))
+            for other in list(self.leases.table.holders(inode)):
+                self.leases.table.take_back(other, (inode,))
         return original(self, inode, own=own, directory=directory)
 
     taps.around(LeaseGranter, "grant", grant)

@@ -63,25 +63,25 @@ def keep_grants_while_truncating(taps: Taps) -> None:
 @directed("own_changes_revoke_grants")
 def keep_grants_of_a_closed_file(taps: Taps) -> None:
     """Grants outlive the file's last handle."""
-    taps.edit(FileState._let_go, REVOKE, "pass")
+    taps.edit(FileState._let_go, "self.shared.leases.granted.revoke(self.inode)", "pass")
 
 
 @directed("own_changes_revoke_grants")
 def grant_a_dirty_file(taps: Taps) -> None:
     """A lane reads past unsent writes."""
-    taps.edit(FileState.settled, "not self._writes.is_clean", "False")
+    taps.edit(FileState.settled, "not self.writes.is_clean", "False")
 
 
 @directed("own_changes_revoke_grants")
 def grant_during_a_write(taps: Taps) -> None:
     """A write that still waits does not prevent a grant."""
-    taps.edit(FileState.settled, "self._shared.leases.is_writing(self.inode)", "False")
+    taps.edit(FileState.settled, "self.shared.leases.is_writing(self.inode)", "False")
 
 
 @directed("a_grant_ends_with_its_lease")
 def grant_without_a_lease(taps: Taps) -> None:
     """A cached row is enough for a grant."""
-    taps.edit(FileState.settled, "_look_at_once()", "_shared.leases.held.attributes(self.inode)")
+    taps.edit(FileState.settled, "look_at_once()", "shared.leases.held.attributes(self.inode)")
 
 
 @directed("a_grant_ends_with_its_lease")

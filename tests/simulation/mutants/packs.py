@@ -267,7 +267,7 @@ def read_the_next_item_for_a_missing_one(taps: Taps) -> None:
 @of_packs(NO_ERROR, "packs.liveness")
 def believe_the_old_place(taps: Taps) -> None:
     """A server does not ask again where a pack is that has been rewritten."""
-    taps.edit(PackReader._items, "again=True", "again=False")
+    taps.edit(PackReader.read_items, "again=True", "again=False")
     taps.replace(reader, "PLACE_S", 3600.0)
 
 
@@ -353,7 +353,7 @@ def compact_nothing(taps: Taps) -> None:
 @of_packs("liveness", NO_ERROR, fault="kill_chunkserver")
 def report_marked_handles(taps: Taps) -> None:
     """P11: a server reports its highest handle with the marks of packs."""
-    taps.edit(Store.top_handle, "map(number_of, self._index)", "self._index")
+    taps.edit(Store.top_handle, "map(number_of, self.index)", "self.index")
 
 
 @of_packs("packs.secret", packing=KEYED)

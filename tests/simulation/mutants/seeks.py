@@ -78,7 +78,7 @@ def start_waits_for_hung_disk(taps: Taps) -> None:
 @directed("a_hung_disk_keeps_no_other_from_syncing")
 def rest_across_disks(taps: Taps) -> None:
     """Each disk's task also syncs the replicas of others."""
-    taps.edit(Store._longest_in_use, "self._index[h].directory is directory", "True")
+    taps.edit(Store._longest_in_use, "self.index[h].directory is directory", "True")
 
 
 @directed("disks_take_turns_by_their_free_space_up_to_a_cap")

@@ -112,13 +112,13 @@ class Overlays:
         elif what < 0.5:
             first, second = chance.sample(WITHIN, 2)
             await self._write(known, file, block + first, CELL_BYTES)
-            file._state.send_all()  # in a message of its own
+            file.state.send_all()  # in a message of its own
             await self._write(known, file, block + second, CELL_BYTES)
             if chance.random() < 0.5:
                 await file.flush()
             else:  # a look at the masters' map before the commit, as after a failed read
                 await self._stage.world.clock.sleep(0.05)
-                file._state.invalidate_chunks()
+                file.state.invalidate_chunks()
         elif what < 0.6:
             clearing, start = chance.choice(list(Clearing)), block + chance.choice((0, 16_000))
             if clearing is not Clearing.ROOM:
@@ -155,7 +155,7 @@ class Overlays:
     async def _compare(self, known: _File, file: OpenFile, op: Op, *, is_own: bool) -> None:
         oldest = dict(known.synced)
         data = bytes(await file.read(0, SIZE)).ljust(SIZE, b"\0")
-        errors = file._state.errors  # the next call reports a write that has failed
+        errors = file.state.errors  # the next call reports a write that has failed
         if is_own and not loses_power(self._stage) and errors.raised == errors.count:
             oldest |= dict.fromkeys(known.unsynced, -1)
         for at in CELLS:

@@ -10,7 +10,7 @@ from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import authorization
 from dfs.gateway.s3.auth._policy import texts, variables
-from dfs.gateway.s3.store.buckets import _CACHE_SETTING
+from dfs.gateway.s3.store.buckets import CACHE_SETTING
 from dfs.http._caching import made_private, says_how_long, shared_for, shared_lifetime_s
 from dfs.http.connection import Request, Response
 
@@ -47,7 +47,7 @@ def _for_public_object(call: Call, headers: dict[str, str], limit_s: int | None)
     if says_how_long(own) or expires:
         wanted_s = shared_lifetime_s(own, expires, call.parts.env.clock.wall_ns() / 1e9)
         return "" if limit_s is None or wanted_s <= limit_s else shared_for(limit_s)
-    if wanted_s := call.bucket.settings.get(_CACHE_SETTING, 0):
+    if wanted_s := call.bucket.settings.get(CACHE_SETTING, 0):
         return shared_for(wanted_s if limit_s is None else min(wanted_s, limit_s))
     return f"{own}, no-cache" if own else "no-cache"
 

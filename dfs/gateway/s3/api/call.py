@@ -78,15 +78,15 @@ class Parts:
     notices: Notices
     warnings: PolicyWarnings
     data_keys: DataKeys = field(init=False)
-    _key_ring: KeyRing = field(init=False)
+    key_ring: KeyRing = field(init=False)
     _ancestries: AncestryFinder = field(init=False)
-    _rate_limiter: RateLimiter = field(init=False)
+    rate_limiter: RateLimiter = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_ancestries", AncestryFinder(self.objects.client))
-        object.__setattr__(self, "_key_ring", KeyRing(self.env, self.objects.client, self.keys))
+        object.__setattr__(self, "key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
-        object.__setattr__(self, "_rate_limiter", RateLimiter(self.env, self.objects.client))
+        object.__setattr__(self, "rate_limiter", RateLimiter(self.env, self.objects.client))
 
 
 @dataclass(slots=True)
@@ -106,7 +106,7 @@ class Call:
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
     # The first check that has passed, which `is_still_allowed` repeats.
     _admission: Callable[[Call], object] | None = field(default=None)
-    _pace: Pace = field(default_factory=Pace)
+    pace: Pace = field(default_factory=Pace)
     reasons: list[str] | None = None  # if it is a list, each check adds what has decided it
     form: Mapping[str, str] | None = None  # the fields of an upload by POST
 
@@ -123,9 +123,9 @@ class Call:
         """
         self.take_bucket(await self.parts.buckets.find(self.bucket_name), owner_header)
         if self.operation != "PostObject":  # whose caller is named only in the form
-            await self._must_reach_bucket()
+            await self.must_reach_bucket()
 
-    async def _must_reach_bucket(self) -> None:
+    async def must_reach_bucket(self) -> None:
         """Raise S3Error AccessDenied if the caller would get into a closed directory.
 
         An added bucket may lie in somebody's private home.
@@ -147,12 +147,12 @@ class Call:
         if expected and expected != canonical_id(bucket.owner):
             raise S3Error("AccessDenied", "the bucket belongs to somebody else than expected")
 
-    async def _keep_rates(self) -> None:
+    async def keep_rates(self) -> None:
         """Hold the request to the rates of its key and account. Raises RateLimitError."""
         if not self.identity.is_anonymous:
-            limiter = self.parts._rate_limiter
+            limiter = self.parts.rate_limiter
             limits = await limiter.limits_of(self.identity.uid, self.identity.access_key)
-            await limiter.admit(limits, self._pace)
+            await limiter.admit(limits, self.pace)
 
     def notice(self, kind: str, key: str = "") -> AbstractAsyncContextManager[Notice]:
         """A context for a change of an object, which notifies webhooks."""
@@ -195,17 +195,17 @@ class Call:
         A request may outlast its temporary key, as at Amazon, but not that key's parent.
         """
         if not self.identity.is_anonymous:
-            key = await self.parts._key_ring.working(self.identity.access_key)
+            key = await self.parts.key_ring.working(self.identity.access_key)
             then = self.identity.credentials
             if key is None or not {then.gid, *then.groups} <= {key.gid, *key.groups}:
                 return False
-            if await self.parts._key_ring.is_revoked(self.identity.temporary_key):
+            if await self.parts.key_ring.is_revoked(self.identity.temporary_key):
                 return False
         if self._admission is not None:
             try:
                 bucket = await self.parts.buckets.find(self.bucket_name)
                 now = replace(self, _bucket=bucket)
-                await now._must_reach_bucket()
+                await now.must_reach_bucket()
                 if bucket != self._bucket:
                     self._admission(now)
             except S3Error as error:
@@ -219,7 +219,7 @@ class Call:
         do this, and users to whom a policy allows it.
         """
         if not self.may(action, permission):
-            self._must_be_within_limits(self._named(action))
+            self.must_be_within_limits(self._named(action))
             text = f"{self._named(action)} on {self.bucket_name} is not permitted"
             raise S3Error("AccessDenied", text)
         if self._admission is None:
@@ -239,9 +239,9 @@ class Call:
                 if name.startswith(begin):
                     self.must_not_be_denied(action)
                     if name != "x-amz-acl" or value not in _CLOSED_ACLS:
-                        self._must_be_within_limits(action)
+                        self.must_be_within_limits(action)
 
-    def _must_be_within_limits(self, action: str, more: Context | None = None) -> None:
+    def must_be_within_limits(self, action: str, more: Context | None = None) -> None:
         """Raise S3Error AccessDenied unless the limits of the caller's key allow this.
 
         `may`, `must` and `must_object` include this check.
@@ -250,7 +250,7 @@ class Call:
             text = f"the limits of this key do not allow {action} on {self._resource(self.key)!r}"
             raise S3Error("AccessDenied", text)
 
-    def _listed_within_limits(self, buckets: list[Bucket]) -> list[Bucket]:
+    def listed_within_limits(self, buckets: list[Bucket]) -> list[Bucket]:
         """Return those that the caller's key may see. Raises S3Error AccessDenied."""
         context = self._context()
         for policy in self.identity.policies:
@@ -286,7 +286,7 @@ class Call:
                 code = "NoSuchVersion" if self.version_id else "NoSuchKey"
                 headers = {"x-amz-delete-marker": "false"}
                 raise S3Error(code, f"there is no object {self.key!r}", headers)
-            self._must_be_within_limits(self._named(action), more)
+            self.must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         if found.record.tags:
             more = {**of_tags(found.record.tags, "existing"), **(more or {})}
@@ -297,7 +297,7 @@ class Call:
         if is_allowed and permission == "READ" and not self.is_readable(found):
             is_allowed = self._because(_reasons.CLOSED_FILE, allows=False)
         if not is_allowed:
-            self._must_be_within_limits(self._named(action), more)
+            self.must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must_object(action, permission, found, more)

@@ -34,15 +34,15 @@ async def post_object(call: Call) -> Response:
     access_key = forms.access_key_of(form.fields)
     if access_key:
         token = form.fields.get(_session_tokens.FIELD, "")
-        signer = await call.parts._key_ring.signer(access_key, token)
+        signer = await call.parts.key_ring.signer(access_key, token)
         forms.check_signature(form.fields, signer.secret)
         now_s = call.parts.env.clock.wall_ns() / 1e9
         allowed = forms.check_policy(form.fields, call.bucket.name, now_s)
-        call.identity = await call.parts._key_ring.admit(signer)
-    await call._keep_rates()
+        call.identity = await call.parts.key_ring.admit(signer)
+    await call.keep_rates()
     call.files = call.parts.objects.files(call.identity)
     call.take_bucket(call.bucket)
-    await call._must_reach_bucket()
+    await call.must_reach_bucket()
     call.key = form.fields["key"]
     call.request.who = call.identity.name or "-"
     sent = call.request.headers

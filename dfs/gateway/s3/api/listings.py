@@ -354,7 +354,7 @@ async def list_buckets(call: Call) -> Response:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
     prefix, token = call.query("prefix"), call.query("continuation-token")
     limit = number_in(call.query("max-buckets")) or BUCKETS_MAX
-    owned = call._listed_within_limits(await call.parts.buckets.owned_by(call.identity))
+    owned = call.listed_within_limits(await call.parts.buckets.owned_by(call.identity))
     found = [b for b in owned if b.name.startswith(prefix) and b.name > token]
     shown = [{"Name": b.name, "CreationDate": iso_time(b.created_ns)} for b in found[:limit]]
     answer: dict[str, Any] = {

@@ -373,7 +373,7 @@ async def source_of(call: Call) -> Source:
     if found.record.tags and _copies_tags(call):
         origin.must_object("s3:GetObjectTagging", "READ", found)
         call.must_not_be_denied("s3:PutObjectTagging", of_tags(found.record.tags))
-        call._must_be_within_limits("s3:PutObjectTagging", of_tags(found.record.tags))
+        call.must_be_within_limits("s3:PutObjectTagging", of_tags(found.record.tags))
     headers.check_read(call, found, "x-amz-copy-source-")
     umask = 0
     if origin.bucket.as_mounted and call.bucket.as_mounted:  # elsewhere S3's rules decide

@@ -37,10 +37,10 @@ async def create(call: Call) -> Response:
     """CreateBucket."""
     if call.identity.is_anonymous:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
-    call._must_be_within_limits("s3:CreateBucket")
+    call.must_be_within_limits("s3:CreateBucket")
     region, tags = _wishes_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
     if tags:
-        call._must_be_within_limits("s3:PutBucketTagging")
+        call.must_be_within_limits("s3:PutBucketTagging")
     uid = call.identity.uid
     granted = await acls.of_headers(call, uid, uid)
     acl = granted or authorization.canned("private", uid, uid)
@@ -52,15 +52,12 @@ async def create(call: Call) -> Response:
         text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
         raise S3Error("InvalidBucketAclWithObjectOwnership", text)
     if any(grant.who != f"uid:{uid}" for grant in acl):
-        call._must_be_within_limits("s3:PutBucketAcl")
+        call.must_be_within_limits("s3:PutBucketAcl")
     if has_locks:
-        call._must_be_within_limits("s3:PutBucketObjectLockConfiguration")
+        call.must_be_within_limits("s3:PutBucketObjectLockConfiguration")
     if ownership:
-        call._must_be_within_limits("s3:PutBucketOwnershipControls")
-    if (
-        call.identity.has_self_made_key
-        and not await call.parts._key_ring.allows_self_made_buckets()
-    ):
+        call.must_be_within_limits("s3:PutBucketOwnershipControls")
+    if call.identity.has_self_made_key and not await call.parts.key_ring.allows_self_made_buckets():
         await _must_exist(call)
     bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
     if ownership or region or tags:
@@ -179,7 +176,7 @@ async def put_acl(call: Call) -> Response:
 
 def _must_manage_policy(call: Call, action: str) -> None:
     """No Deny keeps the owner or root from correcting the policy."""
-    call._must_be_within_limits(action)
+    call.must_be_within_limits(action)
     if call.identity.uid not in (0, call.bucket.owner) or call.identity.is_anonymous:
         call.must(action)
 

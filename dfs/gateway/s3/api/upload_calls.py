@@ -80,7 +80,7 @@ async def _must_go_on(call: Call) -> None:
     except S3Error:
         done = await _done(call)
         if done is not None and _may_have_written(call, done):
-            call._must_be_within_limits("s3:PutObject")
+            call.must_be_within_limits("s3:PutObject")
             return  # the upload is complete, so only its answer is repeated
     call.must("s3:PutObject", "WRITE")
 

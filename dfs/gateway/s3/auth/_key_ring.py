@@ -285,7 +285,7 @@ class KeyRing:
         """Return the identity behind a correct signature, and name it to the audit trail."""
         origin.identify(signer.stored.key.uid)
         if signer.stored.limits is not NO_LIMITS or signer.session is not None:
-            origin._identify_device(signer.stored.access_key)
+            origin.identify_device(signer.stored.access_key)
         return await self.identity_of(signer)
 
     async def identity_of(self, signer: Signer) -> Identity:

@@ -71,7 +71,7 @@ DAY_NS = 24 * 3600 * 10**9
 TOP = b"s3"
 CLOSED = 0o700
 # In `settings`: the seconds for which caches may keep the public objects.
-_CACHE_SETTING = "PublicCacheSeconds"
+CACHE_SETTING = "PublicCacheSeconds"
 _NOT_UNDERSTOOD = (
     "the policy of bucket %s is not understood, so it may allow less or deny more than was meant."
     " Correct it and put it again: %s"
@@ -444,7 +444,7 @@ class Buckets:
             return
         await self.charges.clear(bucket.section)
         await _encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=False)
-        cache_s = bucket.settings.get(_CACHE_SETTING, 0)
+        cache_s = bucket.settings.get(CACHE_SETTING, 0)
         await CacheLimits(self._env, self._client).note_shortened(bucket.directory, old_s=cache_s)
         if not bucket.as_mounted:
             until_now = _private_history.encode(self._client.now_ns())

@@ -92,7 +92,7 @@ def _must_be_allowed(call: Call, do: Do) -> None:
 
 
 async def _check(call: Call, order: Order) -> None:
-    _must_be_allowed(call, order._kind)
+    _must_be_allowed(call, order.kind)
     has_moment = order.rewind and (order.rewind.snapshot or order.rewind.time)
     if order.do == "rewind" and not (has_moment and len(order.files) == 1):
         text = "A rewind needs one folder and a moment."

@@ -167,7 +167,7 @@ async def give(call: Call) -> Made:
     new = [(replace(one, identity=identity), token) for one, token in new]
     for one, _ in new:
         if one.digest:
-            await shares._add_link(one, **terms)
+            await shares.add_link(one, **terms)
         else:
             await shares.add(one)
         call.record("share", node, await _in_words(call, one))
@@ -186,7 +186,7 @@ async def _in_words(call: Call, share: stored.Share) -> str:
         receiver = await accounts.shown(share.user)
     if share.group is not None:
         receiver = f"group {await accounts.groups.name_of(share.group)}"
-    terms = await call.parts.shares._terms_of(share)
+    terms = await call.parts.shares.terms_of(share)
     options = {name: getattr(terms, name) for name in LinkOptions.__struct_fields__}
     details = "".join(f", {name} {value}" for name, value in options.items() if value)
     return f"{share.id}: {share.permission} for {receiver}{details}"
@@ -313,11 +313,11 @@ async def change(call: Call) -> Share:
         raise WebError(403, "forbidden", text, "Use a browser.")
     node = await call.node(str(await call.parts.share_rights.top_of(share)))
     fields = await _changes(call, share, wanted)
-    terms = changes_of(replace(share, **fields), await shares._terms_of(share), wanted)
+    terms = changes_of(replace(share, **fields), await shares.terms_of(share), wanted)
     changed = await shares.set(share.id, **fields) if fields else share
     if changed is None:
         raise _no_share()
-    await shares._set_terms(changed, **terms)
+    await shares.set_terms(changed, **terms)
     call.record("share-change", node, await _in_words(call, changed))
     if share.may_change and not changed.may_change:
         await call.parts.uploads.purge_forbidden()
@@ -539,7 +539,7 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
     if share.files_max:
         arrived = await shares.uploaded.read(share.id) or stored.Uploaded()
         uploads = Uploads(arrived.files, arrived.bytes, share.files_max, share.bytes_max)
-    terms = await shares._terms_of(share)
+    terms = await shares.terms_of(share)
     is_own = share.maker == call.principal.account.uid
     return Share(
         share.id,

@@ -27,10 +27,10 @@ async def admit(call: Call, link: Share, terms: Terms) -> None:
 
     The maker's links have buckets of their own, so that strangers cannot lock the maker out.
     """
-    limiter = call.parts._rate_limiter
+    limiter = call.parts.rate_limiter
     of_maker = await limiter.limits_of(link.maker)
     limits = [one._replace(subject="its sender's links") for one in of_maker]
-    await limiter.admit([Limit("this link", link.id, terms.rates), *limits], call._pace)
+    await limiter.admit([Limit("this link", link.id, terms.rates), *limits], call.pace)
 
 
 async def send(call: Call, link: Share, terms: Terms, node: Node) -> Response:
@@ -51,7 +51,7 @@ async def send(call: Call, link: Share, terms: Terms, node: Node) -> Response:
 
 
 async def _count(call: Call, link: Share, terms: Terms, node: Node, response: Response) -> None:
-    counts = call.parts.shares._terms
+    counts = call.parts.shares.terms
     is_from_start = response.headers.get("Content-Range", "bytes 0-").startswith("bytes 0-")
     if terms.max_downloads:
         # Keyed with the token, so that the stored hash reveals no address.

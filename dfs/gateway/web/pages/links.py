@@ -82,7 +82,7 @@ async def _answer(call: Call) -> Response:
     origin.identify_link(share.id)
     finder, top = await call.parts.share_rights.open(share)
     call.rely_on(top)
-    terms = await call.parts.shares._terms_in_force(share)
+    terms = await call.parts.shares.terms_in_force(share)
     if terms is None:
         raise os_failure(errno.ENOENT)
     terms = await _link_downloads.within_cache_limit(call, terms)
