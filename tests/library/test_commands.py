@@ -11,6 +11,7 @@ import tomllib
 import pytest
 
 from dfs.cli import main
+from dfs.library.web_handles import PRIVACY
 from tests.house import ROOT
 from tests.library.conftest import get, put
 
@@ -62,6 +63,20 @@ def test_what_is_private_arrives_private(run, here, tmp_path, cluster_fs):
     run("put", "-r", tmp_path / "top", here)
     assert {name: cluster_fs.stat(f"{here}/{name}").mode & 0o777 for name in modes} == modes
     assert cluster_fs.stat(f"{here}/top/open").mode & 0o004
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o640, 0o750], ids=oct)
+def test_what_an_old_gateway_has_left_open_is_removed(run, here, tmp_path, monkeypatch, mode):
+    for closed_bits in PRIVACY:  # as if the gateway ignored the parameter
+        monkeypatch.setitem(PRIVACY, closed_bits, "false")
+    private = tmp_path / "private"
+    private.mkdir() if mode & 0o100 else private.write_text("secret")
+    private.chmod(mode)
+    assert "cannot keep it so: upgrade it" in run("put", "-r", private, here, code=1)
+    assert run("ls", here) == ""
+    private.chmod(mode | 0o044)
+    run("put", "-r", private, here)
+    assert run("ls", here) == "private\n"
 
 
 def test_listings_are_those_of_the_cluster(run, site, here, cluster_fs):
