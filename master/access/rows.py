@@ -22,11 +22,12 @@ from dfs.messages.rows import ADDED_MAX, GetRows, InodeRows, Rows, Wanted
 from dfs.namespace import rights, xattrs
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, key, key_number
+from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.refusals import refusal
+from dfs.namespace.snapshot_inodes import is_history, is_listing
 from dfs.namespace.tables import INODES, Readable
 from dfs.rpc import Request
-from master.access.scope import Scope
+from master.access.scope import Place, Scope
 from master.leases import row_replies
 from master.leases._queues import queued_part
 from master.leases.grants import LeaseGranter, LeaseSource
@@ -159,8 +160,13 @@ def _for_user(scope: Scope, wanted: Wanted) -> Wanted:
 
 
 def _note_shown(scope: Scope, found: tuple[InodeRows, ...]) -> None:
+    rows = {one.inode: one.row for one in found if one.row}
     for one in found:
-        if one.row and not stat.S_ISDIR(Inode.mode_of(one.row)):
+        if is_history(one.inode) and not is_listing(one.inode):
+            for name, entry in zip(one.names, one.entries, strict=True):
+                if entry and (number := decode_entry(entry)[0]) in rows:
+                    scope.note_place(Inode.decode(number, rows[number]), Place(one.inode, name))
+        elif one.row and not is_history(one.inode) and not stat.S_ISDIR(Inode.mode_of(one.row)):
             scope.note_shown(Inode.decode(one.inode, one.row))
 
 

@@ -5,7 +5,8 @@ able to search a path to the inode, or a guessed number would bypass a closed di
 may begin at any inode that it owns.
 
 The index of names gives the directories of a file. It has neither snapshots nor unlinked files, so
-the leader remembers which files it has shown to a credential.
+the leader remembers which files it has shown to a credential. For a snapshot it also remembers the
+names, since whoever has such a name now may have closed the past (`master.history._private`).
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
 
 import trio
 
@@ -23,11 +27,18 @@ from dfs.messages.credentials import Credential
 from dfs.namespace import rights
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, key
+from dfs.namespace.records import Inode, decode_entry, key, range_of
 from dfs.namespace.refusals import refusal
-from dfs.namespace.snapshot_inodes import SNAPSHOTS, is_history, is_link, is_listing, present_of
-from dfs.namespace.tables import INODES, Readable
-from master.history._private import Earlier, Line
+from dfs.namespace.snapshot_inodes import (
+    SNAPSHOTS,
+    is_history,
+    is_link,
+    is_listing,
+    present_of,
+    slot_of,
+)
+from dfs.namespace.tables import DENTRIES, INODES, Readable
+from master.history._private import Asker, Earlier, Line, has_name, last_permissions
 from master.state import (
     credentials,
     name_index,
@@ -37,13 +48,29 @@ from master.state import (
     volume_borders,
     volumes,
 )
+from master.state.past import AsOf
 from master.state.snapshots.scans import Scans
 from master.state.snapshots.view import Subtree, View
+from master.state.trash import fates
 
 CHECKED_AT_ONCE = 1024
 NAMES_TRIED = 64  # of a file with many links
 HOLDERS_FOLLOWED = 2  # from earlier contents to their file, which may be such contents itself
 SHOWN_MAX = 100_000  # files that are remembered for one credential
+PLACES_MAX = 8  # names that are remembered for one file of a snapshot
+SEARCHED_MAX = 4096  # names among which that of a snapshot's directory is looked for
+
+
+class Place(NamedTuple):
+    """A name in a directory of a snapshot."""
+
+    directory: int
+    name: bytes
+
+
+class _Shown(NamedTuple):
+    version: int
+    places: tuple[Place, ...] = ()
 
 
 def may_write(tables: Readable, credential: Credential, number: int) -> bool:
@@ -82,7 +109,8 @@ class Scope:
         self.credential = credential
         self.volume = credential.volume
         self.limits_users = rights.limits_users(credential)
-        self._shown = LruCache[int, int](most_entries=SHOWN_MAX)  # inode -> its `_version`
+        self._shown = LruCache[int, _Shown](most_entries=SHOWN_MAX)  # by inode
+        self._asker = Asker(self._can_act_as, partial(rights.permits, credential))
         if self.limits_users:
             want_names()
 
@@ -144,14 +172,53 @@ class Scope:
 
         Clients check that, too (`dfs.client.past`), but a modified one would not.
         """
-        number, user = inode.number, self.credential.user
+        number, tables = inode.number, self.tables
         if not (self.limits_users and is_history(number)) or is_link(number) or is_listing(number):
             return True
         present = present_of(number)
-        if (now := find_inode(self.tables, present)) and now.nlink:
+        if (now := find_inode(tables, present)) and now.nlink and self._is_judged_alone(inode):
             return self._has_path(now)
-        earlier = Earlier(present, inode.mode, inode.uid, present, b"", inode.ctime_ns)
-        return user is None or Line(self.tables, user, earlier, self.volume).is_open(want)
+        if stat.S_ISDIR(inode.mode):  # callers check the way to it
+            places = self._places(inode) or self._search_place(inode)
+            return any(self._is_open_at(one, inode, want) for one in places)
+        if rights.can_be_owner(self.credential, last_permissions(tables, present) or inode):
+            return True
+        view = self.view(number)
+        reached = (one for one in self._places(inode) if self._can_search(view, one.directory))
+        return any(self._is_open_at(one, inode, want) for one in reached)
+
+    def _is_judged_alone(self, inode: Inode) -> bool:
+        """Whether nothing has taken the place of a snapshot's inode that still has some name."""
+        if stat.S_ISDIR(inode.mode):
+            return True
+        tables, present = self.tables, present_of(inode.number)
+        if places := self._places(inode):
+            return any(has_name(tables, present, present_of(at), name) for at, name in places)
+        return fates.find(tables, present) is None
+
+    def _is_open_at(self, place: Place, inode: Inode, want: int) -> bool:
+        present, holder = present_of(inode.number), present_of(place.directory)
+        earlier = Earlier(present, inode.mode, inode.uid, holder, place.name, inode.ctime_ns)
+        return Line(self.tables, self._asker, earlier, self.volume).is_open(want)
+
+    def _can_act_as(self, uid: int) -> bool:
+        return rights.mapped(self.credential, Credentials(uid, uid)).uid in (0, uid)
+
+    def _places(self, inode: Inode) -> tuple[Place, ...]:
+        """Return the names under which an inode of a snapshot was shown, the latest last."""
+        shown = self._recalled(inode)
+        return shown.places if shown else ()
+
+    def _search_place(self, directory: Inode) -> tuple[Place, ...]:
+        """A program may have entered the directory under an earlier leader."""
+        if snapshot := snapshots.by_slot(self.tables, slot_of(directory.number)):
+            rows = AsOf(self.tables, snapshot.number)
+            names = rows.steps(DENTRIES, *range_of(present_of(directory.parent)))
+            for at, entry in islice(names, SEARCHED_MAX):
+                if entry and decode_entry(entry)[0] == present_of(directory.number):
+                    self.note_place(directory, Place(directory.parent, at[8:]))
+                    break
+        return self._places(directory)
 
     def _states(self, inode: Inode) -> list[Inode]:
         """Return the inode, and for one of a snapshot its present state if that is binding."""
@@ -178,9 +245,22 @@ class Scope:
             raise rights.insufficient(self.credential, f"act as user {caller.uid}:{caller.gid}")
 
     def note_shown(self, inode: Inode) -> None:
-        """Remember a file that the credential has reached by its name."""
+        """Remember a file of the present that the credential has reached."""
         if not stat.S_ISDIR(inode.mode) and not rights.can_be_owner(self.credential, inode):
-            self._shown.put(inode.number, _version(inode))
+            self._shown.put(inode.number, _Shown(_version(inode)))
+
+    def note_place(self, inode: Inode, place: Place) -> None:
+        """Remember the name by which the credential has reached an inode of a snapshot."""
+        if not stat.S_ISDIR(inode.mode) and rights.can_be_owner(self.credential, inode):
+            last = last_permissions(self.tables, present_of(inode.number))
+            if rights.can_be_owner(self.credential, last or inode):
+                return  # it needs no name, and would displace those that do
+        others = (one for one in self._places(inode) if one != place)
+        self._shown.put(inode.number, _Shown(_version(inode), (*others, place)[-PLACES_MAX:]))
+
+    def _recalled(self, inode: Inode) -> _Shown | None:
+        shown = self._shown.get(inode.number)
+        return shown if shown and shown.version == _version(inode) else None
 
     def _has_path(self, inode: Inode) -> bool:
         number = inode.number
@@ -196,7 +276,7 @@ class Scope:
             return True
         if stat.S_ISDIR(inode.mode):
             return self._can_search(tables, inode.parent)
-        if (is_history(number) or not inode.nlink) and self._shown.get(number) == _version(inode):
+        if (is_history(number) or not inode.nlink) and self._recalled(inode):
             return True
         if self._is_owned(number):  # its client has to write out what it has accepted
             return True

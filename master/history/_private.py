@@ -18,7 +18,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
 from dfs.messages.trash import How
 from dfs.namespace import _private_history
-from dfs.namespace.permissions import EXECUTE, READ, may, owns, still_allows
+from dfs.namespace.permissions import EXECUTE, READ, Owned, may, owns, still_allows
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.tables import DENTRIES, Readable
@@ -53,6 +53,19 @@ class Earlier(NamedTuple):
     holder: int
     name: bytes
     since_ns: int
+
+
+class Asker(NamedTuple):
+    """One user, or all users of a credential. `may` does not keep out owners."""
+
+    has_uid: Callable[[int], bool]
+    may: Callable[[Owned, int], bool]
+
+    @staticmethod
+    def of(caller: Credentials) -> Asker:
+        return Asker(
+            lambda uid: uid == caller.uid, lambda later, want: still_allows(later, caller, want)
+        )
 
 
 class _Step(NamedTuple):
@@ -104,9 +117,9 @@ class Line:
     """
 
     def __init__(
-        self, tables: Readable, caller: Credentials, earlier: Earlier, top: int = ROOT_INODE
+        self, tables: Readable, asker: Asker, earlier: Earlier, top: int = ROOT_INODE
     ) -> None:
-        self._tables, self._caller, self._earlier = tables, caller, earlier
+        self._tables, self._asker, self._earlier = tables, asker, earlier
         places = directories_of(tables, earlier.holder)
         above = [one for at in places for one in openings.upwards(tables, at)]
         self._passed = {top, *(one.number for one in above)}
@@ -120,13 +133,13 @@ class Line:
         it cannot be followed, and then those that have left with it are untraced themselves.
         """
         earlier = self._earlier
-        fate = fates.find(self._tables, earlier.inode)
-        own = find_inode(self._tables, earlier.inode) or (fate and fate.own)
-        if self._caller.uid == (own or earlier).uid and (
-            not stat.S_ISDIR(earlier.mode) or self._is_untraced(earlier.inode, fate)
+        own = last_permissions(self._tables, earlier.inode)
+        if self._asker.has_uid((own or earlier).uid) and (
+            not stat.S_ISDIR(earlier.mode)
+            or self._is_untraced(earlier.inode, fates.find(self._tables, earlier.inode))
         ):
             return True
-        if own and not still_allows(own, self._caller, want):
+        if own and not self._asker.may(own, want):
             return False
         due, done = [*self._first_steps(want), *self._steps_above()], set[_Step]()
         while due:
@@ -158,7 +171,8 @@ class Line:
                 named = earlier._replace(inode=first, holder=holder, name=name)
                 for later in (find_inode(tables, one) for one in _successors(tables, named)):
                     if later and stat.S_ISDIR(later.mode) == stat.S_ISDIR(earlier.mode):
-                        yield _Step(later.number, want, self._has_name(later, holder, name))
+                        is_there = has_name(tables, later.number, holder, name)
+                        yield _Step(later.number, want, is_reached=is_there)
 
     def _steps_above(self) -> Iterator[_Step]:
         """Yield the removed directories above the earlier name that go on elsewhere."""
@@ -173,7 +187,7 @@ class Line:
         barriers: list[Inode | Barrier] = list(fate.later if fate else ())
         if (last := inode or (fate and fate.own)) and not (fate and fate.left == Left.REPLACED):
             barriers.append(last)
-        if not all(still_allows(one, self._caller, step.want) for one in barriers):
+        if not all(self._asker.may(one, step.want) for one in barriers):
             return False
         due += (_Step(heir, step.want) for heir in (fate.heirs if fate else ()))
         for vacancy in fate.vacancies if fate else ():
@@ -183,7 +197,7 @@ class Line:
         # If a save has passed it over, its other names are only backups.
         is_backup = fate is not None and fate.left in (Left.REPLACED, Left.DELETED)
         if step.is_reached:
-            return still_allows(inode, self._caller, step.want)
+            return self._asker.may(inode, step.want)
         return (is_backup and not inode.parent) or self._reaches(inode, fate)
 
     def _is_untraced(self, number: int, fate: Fate | None) -> bool:
@@ -206,7 +220,7 @@ class Line:
         """Whether the caller gets to one of the names of an inode."""
         if inode.parent:
             return inode.number in self._passed or self._can_search(inode.parent)
-        if self._has_name(inode, self._earlier.holder, self._earlier.name):
+        if has_name(self._tables, inode.number, self._earlier.holder, self._earlier.name):
             return True
         if fate and fate.left == Left.MOVED and inode.nlink == 1:
             return self._can_search(fate.moved_to)
@@ -220,18 +234,27 @@ class Line:
             if above.number in self._passed:
                 break
             self.seen[above.number] = above.ctime_ns
-            if not still_allows(above, self._caller, EXECUTE):
+            if not self._asker.may(above, EXECUTE):
                 return False
         return True
-
-    def _has_name(self, inode: Inode, directory: int, name: bytes) -> bool:
-        entry = self._tables.get(DENTRIES, key(directory) + name)
-        return entry is not None and decode_entry(entry)[0] == inode.number
 
     def _look_at(self, number: int) -> Inode | None:
         if (inode := find_inode(self._tables, number)) and inode.nlink:
             self.seen[number] = inode.ctime_ns
         return inode
+
+
+def last_permissions(tables: Readable, inode: int) -> Inode | Barrier | None:
+    """None for a freed inode without a fate. It ended with those that its past has."""
+    if found := find_inode(tables, inode):
+        return found
+    fate = fates.find(tables, inode)
+    return fate.own if fate else None
+
+
+def has_name(tables: Readable, inode: int, directory: int, name: bytes) -> bool:
+    entry = tables.get(DENTRIES, key(directory) + name)
+    return entry is not None and decode_entry(entry)[0] == inode
 
 
 def has_been_closed(
@@ -245,7 +268,7 @@ def has_been_closed(
     if stat.S_ISDIR(version.mode):
         return False  # each of its files is judged
     earlier = Earlier(version.number, version.mode, version.uid, holder, name, lost.lost_ns)
-    return not Line(tables, caller, earlier).is_open(READ)
+    return not Line(tables, Asker.of(caller), earlier).is_open(READ)
 
 
 def _successors(tables: Readable, earlier: Earlier) -> Iterator[int]:

@@ -48,6 +48,7 @@ from dfs.namespace.tables import Tables
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.history._private import (
+    Asker,
     Earlier,
     Line,
     Sight,
@@ -234,7 +235,7 @@ class Trash:
         asked: JudgePast = request.message
         inode, holder = present_of(asked.inode), present_of(asked.directory)
         earlier = Earlier(inode, asked.mode, asked.uid, holder, asked.name, asked.since_ns)
-        line = Line(self._tables, asked.caller, earlier, present_of(asked.top))
+        line = Line(self._tables, Asker.of(asked.caller), earlier, present_of(asked.top))
         with wanting_names(self._want_names):
             permissions = sum(filter(line.is_open, (READ, EXECUTE)))
         return Judged(permissions, tuple(line.seen.items()))

@@ -158,12 +158,12 @@ def play(
 case = partial(of_volumes.case, play=play, chunkservers=1)
 
 
-async def tenant(rig: Rig, shard: int) -> Client:
+async def tenant(rig: Rig, shard: int, **rights: Any) -> Client:
     """Return a client with a credential for that shard's volume, and shard 0's configuration."""
     name, random, volume = f"tenant-{shard}", rig.client.shared.env.random, rig.roots[shard]
     masters = tuple(rig.shards[shard].masters.values()) if shard else ()
     secret = credentials.new_secret(random, name, volume, masters)
-    made = Credential(name, credentials.new_number(random), Role.VOLUME, volume)
+    made = Credential(name, credentials.new_number(random), Role.VOLUME, volume, **rights)
     await rig.client.cluster_call(
         CreateCredential(made, credentials.verifier_of(secret), RateLimits())
     )
