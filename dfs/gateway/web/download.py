@@ -66,7 +66,7 @@ async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Re
 
 async def _text_type(call: Call, version: Version) -> str:
     beginning = bytes(await version.file.read(0, SNIFFED_BYTES))
-    guess = partial(charset_of, beginning, is_cut=len(beginning) == SNIFFED_BYTES)
+    guess = partial(charset_of, beginning)
     return f"text/plain; charset={await call.parts.env.run_blocking(guess, 'charset')}"
 
 

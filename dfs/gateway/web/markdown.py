@@ -59,7 +59,7 @@ class Document(Struct):
 
 def preload() -> None:
     """Load what the parser would load on demand."""
-    elements_of("[a](http://ü)")
+    elements_of(decoded("[a](http://ü)".encode()) or "")
 
 
 def main() -> None:

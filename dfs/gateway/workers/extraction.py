@@ -22,11 +22,12 @@ from html.parser import HTMLParser
 from typing import Any
 
 import msgspec
+import webencodings
 
 from dfs.gateway.workers.blocks import COLUMNS_MAX, Block
 from dfs.gateway.workers.blocks import LETTERS_MAX as LETTERS_MAX
 from dfs.gateway.workers.confinement import LIMITS, NO_SECCOMP, confine
-from dfs.gateway.workers.plain_text import decoded
+from dfs.gateway.workers.plain_text import decoded, encoding_of
 
 DOCUMENT_MAX_BYTES = 64 << 20
 OUTPUT_MAX_BYTES = 12 << 20
@@ -217,14 +218,24 @@ def _mail_part(part: Any) -> Iterator[Block]:
 
 def _mail_contents(part: Any, name: str) -> Iterator[Block]:
     data = part.get_payload(decode=True)
-    label = part.get_content_charset("")
     format = format_of(name.encode(errors="replace"))
     if part.get_content_type() == "text/html":
-        yield from _paragraphs(decoded(data, label=label) or "")
+        yield from _paragraphs(_mail_text(data, part.get_content_charset("")))
     elif format or part.get_content_type() == "application/pdf":
         yield from READERS[format or "pdf"][1](data)
     elif part.get_content_maintype() not in ("image", "audio", "video"):
-        yield from _plain(decoded(data, label=label) or "")
+        yield from _plain(_mail_text(data, part.get_content_charset("")))
+
+
+def _mail_text(data: bytes, label: str) -> str:
+    """Decode a part by its label. Mailers also label any text as ASCII, and UTF-8 as Latin-1."""
+    known = webencodings.lookup(label)  # it knows which larger set programs mean by a name
+    codec = known.codec_info.name if known and known.name != "replacement" else label
+    is_trusted = label not in ("", "us-ascii") and (data.isascii() or encoding_of(data) != "utf-8")
+    with suppress(LookupError, ValueError):
+        if is_trusted:
+            return data.decode(codec)
+    return decoded(data) or ""
 
 
 READERS: dict[str, tuple[str, Callable[[bytes], Iterator[Block]]]] = {
