@@ -95,6 +95,7 @@ def test_a_fingerprint_tells_keys_apart_and_not_what_they_are() -> None:
         (OLD + NEW + b"\n", "line 1 has two keys"),
         (codecs.BOM_UTF8 + OLD + b"\n" + NEW, "line 1 begins with a byte order mark"),
         (OLD.decode().encode("utf-16"), "line 1 begins with a byte order mark"),
+        (OLD.decode().encode("utf-16-le"), "or is UTF-16"),
     ],
 )
 def test_a_mistake_in_a_changed_file_is_named_and_the_keys_stay(

@@ -20,7 +20,6 @@ Invariant: a keyring has at least one key. An unusable file changes nothing.
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import logging
 import os
@@ -44,7 +43,6 @@ _CREDENTIAL = re.compile(
     rb"%s[12] (%s) [0-9a-f]{64}(?: ([0-9]{1,18})(?: ([!-~]{1,4096}))?)?"
     % (_CREDENTIAL_MAGIC, CREDENTIAL_NAME.pattern.encode())
 )
-_BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 
 _Version = tuple[int, int, int]
 _NONE = (0, 0, 0)
@@ -187,8 +185,9 @@ def _stray_line(content: bytes) -> str:
             continue
         if not line.strip():
             return f"line {number} is blank: remove it"
-        if line.startswith(_BYTE_ORDER_MARKS):
-            return f"line {number} begins with a byte order mark: save the file as plain ASCII"
+        if text_file.encoding_of(line) != "utf-8":
+            problem = f"line {number} begins with a byte order mark, or is UTF-16"
+            return f"{problem}: save the file as plain ASCII"
         return f"line {number} is no key: a line has 32 or more hexadecimal digits and nothing else"
     return ""
 
@@ -200,8 +199,8 @@ def fingerprint(key: bytes) -> str:
 
 def oddity(key: bytes) -> str:
     """Say what may have got into a key by mistake when its file was saved; "" for nothing."""
-    if key.startswith(_BYTE_ORDER_MARKS):
-        return "byte order marks"
+    if text_file.encoding_of(key) != "utf-8":
+        return "byte order marks or UTF-16"
     if key.startswith((b'"', b"'")):
         return "quotes"
     if key.startswith(b"#"):

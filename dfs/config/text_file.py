@@ -7,7 +7,7 @@ No error shows the contents.
 
 from __future__ import annotations
 
-import codecs
+import json
 import os
 import re
 from typing import IO
@@ -16,12 +16,6 @@ from dfs.errors import Code, Failure
 
 FILE_MAX_BYTES = 16 << 20
 SECRET_MAX_BYTES = 64 << 10
-_MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark it begins with
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 
 
 def absolute_path(path: str, base: str = "") -> str:
@@ -47,26 +41,25 @@ def read(path: str, about: str = "") -> bytes:
 
 def decode(data: bytes) -> str:
     """Return the text with plain line feeds. Raises ValueError with one line for the user."""
-    encoding = _encoding_of(data)
     try:
-        text = data.decode(encoding)
+        text = data.decode(encoding_of(data))
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        name = encoding.upper()[:6]
-        problem = f"line {line} has a character that is not valid {name}"
+        line = error.object.count(b"\n", 0, error.start) + 1
+        problem = f"line {line} has a character that is not valid {error.encoding.upper()}"
         raise ValueError(f"{problem}: save the file as UTF-8") from None
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     text = text.replace("\n\ufeff", "\n")  # files that were joined have a mark each
     return text.lstrip("\ufeff").rstrip("\0\x1a")
 
 
-def _encoding_of(data: bytes) -> str:
-    for mark, encoding in _MARKS:
-        if data.startswith(mark):
-            return encoding
-    if b"\0" in data[:2]:  # no UTF-8 text begins like this
-        return "utf-16-be" if data[0] == 0 else "utf-16-le"
-    return "utf-8"
+def encoding_of(data: bytes) -> str:
+    """Return the codec of a Unicode text. It is "utf-8" only if there is no byte order mark."""
+    return json.detect_encoding(data)
+
+
+def is_wide(data: bytes) -> bool:
+    """Whether a text is UTF-16 or UTF-32."""
+    return not encoding_of(data).startswith("utf-8")
 
 
 def pem_blocks(data: bytes, kind: str = "[A-Z0-9 ]+") -> str:
@@ -94,6 +87,6 @@ def cleaned(value: str) -> str:
 def read_secret(stream: IO[bytes], about: str = "standard input") -> str:
     """Read a password or token from one line of a pipe. Raises Failure(CONFIG)."""
     data = stream.readline(SECRET_MAX_BYTES)
-    if _encoding_of(data) != "utf-8":  # there, the byte of a line feed is only a part of a letter
+    if is_wide(data):  # there, the byte of a line feed is only a part of a letter
         data += stream.read(SECRET_MAX_BYTES)
     return secret_in(data, about)

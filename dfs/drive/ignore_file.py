@@ -6,7 +6,6 @@ in doubt is refused, and paths may be written as in a shell of any system.
 
 from __future__ import annotations
 
-import codecs
 import re
 
 from dfs.config import text_file
@@ -19,7 +18,7 @@ _WINDOWS_SEPARATOR = re.compile(r"(?<!\\)\\(?=[\w.]|\*[.*]|$)")
 
 def rules_in(data: bytes) -> list[str]:
     """Return the lines that are rules, in git's syntax. Raises ValueError."""
-    is_wide = b"\0" in data or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    is_wide = text_file.is_wide(data)
     text = text_file.decode(data if is_wide else _COMMENT.sub(b"", data))
     if "\0" in text or (is_wide and _NARROW_LINE.search(data)):
         raise ValueError("its lines have different encodings: write it again as UTF-8")
