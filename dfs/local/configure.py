@@ -7,10 +7,11 @@ it raises that number. And it sets the tiers that the user gives it.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from collections.abc import Mapping
+
+import tomli_w
 
 from dfs import config
 from dfs.errors import Failure
@@ -39,7 +40,9 @@ def write_all(env: Env, root: Root, state: State) -> None:
 
 def _write_missing(path: str, values: dict[str, TomlValue], about: str) -> None:
     if not os.path.exists(path):
-        write_file(path, f"# {about}\n{to_toml(values)}")
+        # By the quotes, `servers_reckoned_with` tells this number from one that a user has added.
+        text = tomli_w.dumps(values).replace("\nchunk_replicas =", '\n"chunk_replicas" =')
+        write_file(path, f"# {about}\n{text}")
 
 
 def _client(root: Root, state: State) -> dict[str, TomlValue]:
@@ -119,7 +122,7 @@ def set_tier(root: Root, member: Member, tier: str) -> bool:
         rest = re.sub(r'^ *"?tier"? *=.*\n?', "", file.read(), flags=re.MULTILINE)
     first_key = re.search(r"^[^#]", rest, flags=re.MULTILINE)
     at = first_key.start() if first_key else 0
-    write_file(path, rest[:at] + to_toml({"tier": tier}) + rest[at:])
+    write_file(path, rest[:at] + tomli_w.dumps({"tier": tier}) + rest[at:])
     return True
 
 
@@ -149,27 +152,3 @@ def metrics_listen(root: Root, state: State, member: Member) -> str:
         return config.load(config.Chunkserver, root.config(member)).metrics_listen
     except Failure:
         return ""  # the process itself reports what is wrong with its file
-
-
-def to_toml(values: dict[str, TomlValue]) -> str:
-    """Format a table, which may contain tables without further tables. These come last."""
-    plain = {k: v for k, v in values.items() if not isinstance(v, Mapping)}
-    lines = [f"{key} = {_value(value)}" for key, value in plain.items()]
-    for key, table in values.items():
-        if isinstance(table, Mapping):
-            lines += ["", f"[{key}]"]
-            lines += [f"{_string(name)} = {_value(value)}" for name, value in table.items()]
-    return "\n".join(lines) + "\n"
-
-
-def _value(value: str | int | list[str]) -> str:
-    if isinstance(value, str):
-        return _string(value)
-    if isinstance(value, list):
-        return f"[{', '.join(map(_string, value))}]"
-    return str(value)
-
-
-def _string(text: str) -> str:
-    """Return a TOML basic string. It uses JSON's escapes, and also escapes DEL."""
-    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

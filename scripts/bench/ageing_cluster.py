@@ -16,9 +16,8 @@ from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
+import tomli_w
 from ageing_clock import SteppedClock
-
-from dfs.local.configure import to_toml
 
 HOUR_S, DAY_S = 3600, 86_400
 KIB, MIB = 1 << 10, 1 << 20
@@ -86,7 +85,7 @@ class Cluster:
     def _add_settings(self) -> None:
         for role, tables in SETTINGS.items():
             for path in self.root.glob(f"{role}*.toml"):
-                path.write_text(path.read_text() + to_toml(tables))
+                path.write_text(path.read_text() + tomli_w.dumps(tables))
 
     def _local(self, verb: str, *words: str) -> str:
         return self.dfs("local", verb, "--root", str(self.root), *words)

@@ -32,6 +32,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import tomli_w
 import trio
 from directory import REGULAR, leader_pid, local, resident_mib
 from processes import Serving, Shares, idle_shares, of_cluster, processor_s, read, used
@@ -40,7 +41,6 @@ from workloads.place import run
 
 from dfs import config
 from dfs.client import Client, open_client
-from dfs.local.configure import to_toml
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, MakeNode, SetAttributes
 from dfs.runtime.real import RealEnv
@@ -246,7 +246,7 @@ def add_master(figures: Figures, id: int) -> None:
     values = tomllib.loads((root / "master-1.toml").read_text())
     values |= {"id": id, "listen": address, "data_dir": str(root / "new"), "metrics_listen": ""}
     values["masters"][str(id)] = address
-    path.write_text(to_toml(values))
+    path.write_text(tomli_w.dumps(values))
     (root / "new").mkdir()
     with subprocess.Popen(
         [*DFS, "master", "run", f"--config={path}"], stderr=subprocess.DEVNULL

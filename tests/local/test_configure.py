@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import os
-import tomllib
 from pathlib import Path
-
-from hypothesis import given
-from hypothesis import strategies as st
 
 from dfs import config
 from dfs.local import configure
@@ -85,15 +81,9 @@ def test_a_cluster_that_has_grown_and_kept_few_copies_is_known(tmp_path: Path) -
         assert configure.servers_reckoned_with(root, grown) == expected
 
 
-@given(
-    st.text(st.characters(codec="utf-8")),
-    st.lists(st.text(st.characters(codec="utf-8"))),
-    st.dictionaries(st.text(st.characters(codec="utf-8")), st.text(st.characters(codec="utf-8"))),
-    st.integers(-(2**63), 2**63 - 1),
-)
-def test_any_text_survives_toml(
-    text: str, texts: list[str], table: dict[str, str], number: int
-) -> None:
-    values: dict[str, configure.TomlValue] = {"table": table, "text": text, "texts": texts}
-    values["number"] = number
-    assert tomllib.loads(configure.to_toml(values)) == values
+def test_few_copies_that_a_person_has_asked_for_are_no_sign_of_growth(tmp_path: Path) -> None:
+    root, state = Root(str(tmp_path)), State("local", 20_000, 1, 3)
+    configure.write_all(RealEnv("test"), root, state)
+    path = Path(root.config(Member(MASTER, 1)))
+    path.write_text(path.read_text() + "[limits]\nchunk_replicas = 2\n")
+    assert configure.servers_reckoned_with(root, state) == 3

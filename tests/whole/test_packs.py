@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
+import tomli_w
 
-from dfs.local.configure import to_toml
 from tests.support import fork_server
 from tests.support.real_bucket import running
 from tests.support.upgrades import has_risen
@@ -239,7 +239,7 @@ def test_a_real_s3_server_is_the_outside_tier(cluster, tmp_path) -> None:
         cluster.begin(3, "--masters", 1, impatient=True)
         (cluster.root / "buckets").mkdir()
         settings = {k: v for k, v in asdict(minio.settings).items() if isinstance(v, str)}
-        (cluster.root / "buckets" / "far.toml").write_text(to_toml(settings))
+        (cluster.root / "buckets" / "far.toml").write_text(tomli_w.dumps(settings))
         cluster.run("class", "key", "vault")
         cluster.run("class", "create", "far", "--key", "vault", "--bucket", "far")
         cluster.run("class", "set", "far", "/")

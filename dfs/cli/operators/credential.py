@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from typing import Any, TypeVar
 
 import click
+import tomli_w
 from msgspec.structs import replace
 
 from dfs.admin import credentials, volumes
@@ -32,7 +33,6 @@ from dfs.cli.target import (
 from dfs.client import Client
 from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
 from dfs.errors import Code, Failure, printable
-from dfs.local.configure import to_toml
 from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
 from dfs.messages.credentials import (
@@ -208,7 +208,7 @@ async def _create(
 
 
 def _configuration(client: Client, masters: tuple[str, ...], key_file: str, path: str) -> str:
-    return to_toml(
+    return tomli_w.dumps(
         {
             "cluster": client.shared.config.cluster,
             "key_file": _seen_from(path, key_file),

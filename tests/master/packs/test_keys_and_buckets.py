@@ -6,10 +6,10 @@ import errno
 from dataclasses import asdict, replace
 
 import pytest
+import tomli_w
 
 from dfs.client import classes
 from dfs.errors import Code, Failure
-from dfs.local.configure import to_toml
 from dfs.messages.common import ROOT
 from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR
 from tests.support import sim_bucket
@@ -27,7 +27,7 @@ async def with_bucket(p: Packs) -> sim_bucket.SimBucket:
     for server in p.cluster.chunkservers:
         disk = p.world.env(f"chunkserver-{server}").disk
         disk.make_directory(BUCKETS_DIR)
-        disk.write_file(f"{BUCKETS_DIR}/far.toml", to_toml(settings).encode())
+        disk.write_file(f"{BUCKETS_DIR}/far.toml", tomli_w.dumps(settings).encode())
     return outside
 
 
