@@ -1,4 +1,4 @@
-"""HTTP/1.1 as far as the gateways need it: the requests and answers of one connection.
+"""HTTP/1.1 as far as dfs needs it: the requests and answers of one connection.
 
 h11 reads heads and chunked bodies, so its rules decide what is malformed. Programs mostly send
 simple heads. Those are read without h11, at a tenth of the cost. Bodies of a known length bypass
@@ -151,8 +151,11 @@ class Connection:
 
     refusal: type[Refusal] = Refusal  # what is raised for a request that cannot be read
 
-    def __init__(self, env: Env, stream: Stream, idle_s: float = IDLE_S) -> None:
+    def __init__(
+        self, env: Env, stream: Stream, idle_s: float = IDLE_S, head_max_bytes: int = HEAD_MAX_BYTES
+    ) -> None:
         self.env, self.stream, self._idle_s = env, stream, idle_s
+        self._head_max_bytes = head_max_bytes
         self.pending = b""
         self._heads = memoryview(bytearray(HEAD_BYTES))
         self.body: _Counted | _Chunked | None = None
@@ -198,7 +201,7 @@ class Connection:
         return self.pending
 
     async def _read_by_h11(self, received: bytes) -> Request | None:
-        reader = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_MAX_BYTES)
+        reader = h11.Connection(h11.SERVER, max_incomplete_event_size=self._head_max_bytes)
         reader.receive_data(received)
         claimed, head = 0, bytearray(received)
         try:
@@ -208,11 +211,11 @@ class Connection:
                 head += more
                 reader.receive_data(more)
             del head[len(head) - len(reader.trailing_data[0]) :]
-            if len(head) > HEAD_MAX_BYTES:  # h11 looks only at incomplete heads
+            if len(head) > self._head_max_bytes:  # h11 looks only at incomplete heads
                 raise h11.RemoteProtocolError("", HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
         except h11.RemoteProtocolError as error:
             if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
-                text = f"the head of a request has {HEAD_MAX_BYTES} bytes at most"
+                text = f"the head of a request has {self._head_max_bytes} bytes at most"
                 raise self.refusal("RequestHeaderSectionTooLarge", text) from None
             if received.startswith((b"PROXY ", SIGNATURE)):
                 text = "this is the PROXY protocol: it takes --trusted-proxy and --proxy-protocol"

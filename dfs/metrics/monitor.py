@@ -11,6 +11,7 @@ little. Readiness is checked for each request, without any I/O.
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
@@ -20,11 +21,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import Metric
 
 from dfs import config
-from dfs.metrics import http
+from dfs.http.connection import Response
 from dfs.metrics.families import Collector
-from dfs.metrics.http import Answer
 from dfs.metrics.process import Process
-from dfs.metrics.server import HttpServer
+from dfs.metrics.server import HttpServer, answer
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -78,20 +78,25 @@ class Monitor:
             log.info("%s: metrics on http://%s/metrics", self._env.name, address)
             task_status.started(address)
 
-    async def _metrics(self) -> Answer:
+    async def _metrics(self) -> Response:
         async with self._making:
             if self._env.clock.monotonic() - self._made_at >= self._limits.cache_s:
                 families = list(self.registry.collect())
                 self._text = await self._env.run_blocking(partial(_rendered, families), LANE)
                 self._made_at = self._env.clock.monotonic()
-            return Answer(200, self._text, TEXT_FORMAT)
+            return answer(200, self._text, TEXT_FORMAT)
 
-    async def _health(self) -> Answer:
-        return http.as_json(200, {"alive": True})
+    async def _health(self) -> Response:
+        return _as_json(200, {"alive": True})
 
-    async def _ready(self) -> Answer:
+    async def _ready(self) -> Response:
         reasons = list(self._reasons())
-        return http.as_json(503 if reasons else 200, {"ready": not reasons, "reasons": reasons})
+        return _as_json(503 if reasons else 200, {"ready": not reasons, "reasons": reasons})
+
+
+def _as_json(status: int, value: object) -> Response:
+    line = json.dumps(value, ensure_ascii=False) + "\n"
+    return answer(status, line.encode(), "application/json")
 
 
 class _Collected:

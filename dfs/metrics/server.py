@@ -1,8 +1,8 @@
 """The HTTP server for metrics. It limits connections, the size of requests, and their time.
 
-Everybody who can connect may send requests. At most `max_connections` are served at a time, and a
-new one replaces the oldest, so silent clients cannot lock others out. An invalid, too long or too
-slow request ends its connection with one log line.
+Everybody who can connect may send a request, one for each connection. At most `max_connections` are
+served at a time, and a new one replaces the oldest, so silent clients cannot lock others out. An
+invalid, too long or too slow request ends its connection with one log line.
 """
 
 from __future__ import annotations
@@ -14,17 +14,21 @@ from typing import NoReturn
 import trio
 
 from dfs.config import Metrics
-from dfs.errors import Code, Failure
-from dfs.metrics import http
-from dfs.metrics.http import Answer, Asked, BadRequest
+from dfs.errors import Code, Failure, Refusal
+from dfs.http.connection import Connection, Request, Response, head_of
 from dfs.runtime import Env, Stream
-from dfs.runtime.network import Listener, send_all
+from dfs.runtime.network import Listener
 
 log = logging.getLogger(__name__)
 
-_RECEIVE_BYTES = 4096
+TEXT = "text/plain; charset=utf-8"
+_STATUS = {"NotFound": 404, "MethodNotAllowed": 405, "RequestHeaderSectionTooLarge": 431}
 
-Routes = Mapping[str, Callable[[], Awaitable[Answer]]]
+Routes = Mapping[str, Callable[[], Awaitable[Response]]]
+
+
+def answer(status: int, body: bytes, content_type: str = TEXT) -> Response:
+    return Response(status, {"Content-Type": content_type, "Cache-Control": "no-store"}, body)
 
 
 class HttpServer:
@@ -63,7 +67,7 @@ class HttpServer:
         try:
             with scope:
                 why = await self._serve_in_time(stream)
-        except (OSError, EOFError) as error:
+        except OSError as error:
             why = f"it ended the connection: {error}"
         finally:
             self._open.pop(stream, None)
@@ -79,44 +83,30 @@ class HttpServer:
         return f"it took longer than {seconds:g} s to ask or to take the answer"
 
     async def _exchange(self, stream: Stream) -> str:
+        connection = Connection(self._env, stream, head_max_bytes=self._limits.max_request_bytes)
+        request, why = None, ""
         try:
-            head = await self._receive(stream)
-            if not head:
+            if (request := await connection.request()) is None:
                 return ""  # the peer only tested whether the port is open
-            asked = http.parse(head)
-            answer, why = await self._answer(asked), ""
-        except BadRequest as error:
-            asked, answer, why = Asked("", False), http.refusal(error), error.why
-        await send_all(stream, http.render(answer, head=asked.head))
+            response = await self._answer(request)
+        except Refusal as error:
+            why = error.message
+            response = answer(_STATUS.get(error.code, 400), f"{why}\n".encode())
+        body = b"" if request and request.method == "HEAD" else response.body
+        await connection.send(head_of(response, len(response.body), keeps=False), body)
         return why
 
-    async def _answer(self, asked: Asked) -> Answer:
-        route = self._routes.get(asked.path)
+    async def _answer(self, request: Request) -> Response:
+        """Raises Refusal."""
+        shown = repr(request.path[:40])
+        if request.method not in ("GET", "HEAD"):
+            text = f"it asked {request.method[:16]} of {shown}; only GET is known here"
+            raise Refusal("MethodNotAllowed", text)
+        route = self._routes.get(request.path)
         if route is None:
-            known = ", ".join(self._routes)
-            raise BadRequest(404, f"there is no {asked.path[:40]!r} here, but {known}")
+            raise Refusal("NotFound", f"there is no {shown} here, but {', '.join(self._routes)}")
         try:
             return await route()
         except Exception:  # an error in a collector must not end the node
-            log.exception("%s: metrics endpoint: answering %s", self._env.name, asked.path)
-            return Answer(500, b"this program failed to answer; see its log\n")
-
-    async def _receive(self, stream: Stream) -> bytes:
-        """Receive a request's head; b"" when nothing was sent.
-
-        Raises BadRequest, OSError, EOFError.
-        """
-        received, buffer = b"", memoryview(bytearray(_RECEIVE_BYTES))
-        while http.END_OF_HEAD not in received:
-            if len(received) > self._limits.max_request_bytes:
-                raise BadRequest(431, f"its request is over {self._limits.max_request_bytes} bytes")
-            got = stream.recv_nowait(buffer)
-            if got is None:
-                await stream.wait_readable()
-            elif got == 0 and received:
-                raise EOFError(f"after {received[:40]!r}, in the middle of its request")
-            elif got == 0:
-                return b""
-            else:
-                received += buffer[:got]
-        return received.partition(http.END_OF_HEAD)[0]
+            log.exception("%s: metrics endpoint: answering %s", self._env.name, request.path)
+            return answer(500, b"this program failed to answer; see its log\n")

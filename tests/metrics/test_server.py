@@ -14,9 +14,8 @@ from hypothesis import strategies as st
 
 from dfs.config import Metrics
 from dfs.errors import Code, Failure
-from dfs.metrics import http
-from dfs.metrics.http import Answer
-from dfs.metrics.server import HttpServer
+from dfs.http.connection import Response
+from dfs.metrics.server import HttpServer, answer
 from dfs.runtime.network import send_all
 from tests.conftest import ExpectedLogs
 from tests.metrics.scraping import ask, get
@@ -26,15 +25,15 @@ LIMITS = Metrics()
 LARGE = bytes(range(256)) * 20_000  # more than the buffers between the two hold
 
 
-async def small() -> Answer:
-    return Answer(200, b"here")
+async def small() -> Response:
+    return answer(200, b"here")
 
 
-async def large() -> Answer:
-    return Answer(200, LARGE)
+async def large() -> Response:
+    return answer(200, LARGE)
 
 
-async def broken() -> Answer:
+async def broken() -> Response:
     raise RuntimeError("a bug")
 
 
@@ -105,13 +104,13 @@ def test_a_request_may_come_byte_by_byte(stage: Stage) -> None:
 
 
 STRANGERS = {
-    "random bytes": (b"\x93\x1f\x07\xee" * 50 + b"\r\n\r\n", 400, "is no HTTP request"),
-    "our own protocol": (b"DFS1" + bytes(20) + b"\r\n\r\n", 400, "is no HTTP request"),
-    "another method": (b"DELETE /small HTTP/1.1\r\n\r\n", 405, "asked DELETE"),
-    "another path": (b"GET /etc/passwd HTTP/1.1\r\n\r\n", 404, "no '/etc/passwd' here"),
-    "another version": (b"GET /small HTTP/2.0\r\n\r\n", 400, "is no HTTP request"),
-    "a line break in the path": (b"GET /a\nb HTTP/1.1\r\n\r\n", 400, "is no HTTP request"),
-    "no end": (b"GET /small HTTP/1.1\r\n" + b"X: y\r\n" * 5000, 431, "is over 8192 bytes"),
+    "random bytes": (b"\x93\x1f\x07\xee" * 50 + b"\r\n\r\n", 400, "is no HTTP/1.1 request"),
+    "our own protocol": (b"DFS1" + bytes(20) + b"\r\n\r\n", 400, "is no HTTP/1.1 request"),
+    "another method": (b"DELETE /small HTTP/1.0\r\n\r\n", 405, "asked DELETE"),
+    "another path": (b"GET /etc/passwd HTTP/1.0\r\n\r\n", 404, "no '/etc/passwd' here"),
+    "no host": (b"GET /small HTTP/1.1\r\n\r\n", 400, "Missing mandatory Host"),
+    "a line break in the path": (b"GET /a\nb HTTP/1.1\r\n\r\n", 400, "is no HTTP/1.1 request"),
+    "no end": (b"GET /small HTTP/1.1\r\n" + b"X: y\r\n" * 5000, 431, "8192 bytes at most"),
 }
 
 
@@ -141,7 +140,7 @@ def test_any_bytes_are_at_most_one_log_line(data: bytes) -> None:
         with watching() as lines:
             stream = await stage.client.network.connect(address)
             await send_all(stream, [data])
-            if http.END_OF_HEAD not in data:
+            if b"\r\n\r\n" not in data:
                 stream.close()
             else:
                 await read_to_end(stream)
@@ -184,10 +183,10 @@ def test_who_does_not_take_the_answer_is_ended_in_time(
     async def main(address: str) -> None:
         with watching() as lines:
             stream = await stage.client.network.connect(address)
-            await send_all(stream, [b"GET /large HTTP/1.1\r\n\r\n"])
+            await send_all(stream, [b"GET /large HTTP/1.0\r\n\r\n"])
             while not lines:  # where the machine stands still this one is late, too
-                answer = await ask(stage.client, address, b"GET /small HTTP/1.1\r\n\r\n")
-                assert answer.endswith(b"here") or lines
+                reply = await ask(stage.client, address, b"GET /small HTTP/1.0\r\n\r\n")
+                assert reply.endswith(b"here") or lines
             stream.close()
 
     with_server(stage, main, replace(LIMITS, request_timeout_s=0.2))
