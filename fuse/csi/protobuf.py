@@ -1,100 +1,62 @@
-"""The wire format of Protocol Buffers for dataclasses, as far as CSI uses it. Pure.
+"""Has the protobuf library encode and decode the dataclasses of `messages`. Pure.
 
 A field is `Annotated[TYPE, NUMBER]`. TYPE is int, bool, str, `dict[str, str]`, an optional message,
-or a tuple of strings or messages. Unknown fields are skipped.
+or a tuple of strings or messages. The schema is built from these, so no code is generated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
-from functools import cache
-from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
+import json
+from dataclasses import asdict, is_dataclass
+from typing import Any, get_args, get_origin, get_type_hints
 
-M = TypeVar("M")
-_VARINT, _BYTES = 0, 2
-_FIXED_BYTES = {1: 8, 5: 4}
+import msgspec
+from google.protobuf import descriptor_pb2, json_format, message_factory
+from google.protobuf.message import DecodeError
 
+from fuse.csi import messages
 
-@dataclass(frozen=True)
-class _Pair:
-    key: Annotated[str, 1] = ""
-    value: Annotated[str, 2] = ""
+_SCALARS = {int: "TYPE_INT64", bool: "TYPE_BOOL", str: "TYPE_STRING"}
 
 
-@cache
-def _fields(kind: Any) -> dict[int, tuple[str, Any, Any]]:
-    """Return name, container and type of each field."""
-    found = {}
+def _describe(kind: Any, schema: Any) -> None:
+    described = schema.message_type.add(name=kind.__name__)
     for name, hint in get_type_hints(kind, include_extras=True).items():
         whole, number = get_args(hint)
-        item = _Pair if get_origin(whole) is dict else (*get_args(whole), whole)[0]
-        found[number] = name, get_origin(whole), item
-    return found
-
-
-def _varint(number: int) -> bytes:
-    number, found = number % 2**64, bytearray()
-    while number > 0x7F:
-        found.append(number & 0x7F | 0x80)
-        number >>= 7
-    return bytes((*found, number))
-
-
-def encode(message: object) -> bytes:
-    parts = list[bytes]()
-    for number, (name, container, _) in _fields(type(message)).items():  # type: ignore[arg-type]
-        value = getattr(message, name)
+        container, item = get_origin(whole), (*get_args(whole), whole)[0]
+        label = "LABEL_REPEATED" if container in (dict, tuple) else "LABEL_OPTIONAL"
+        field = described.field.add(name=name, number=number, label=label)
         if container is dict:
-            value = [_Pair(*pair) for pair in value.items()]
-        for one in value if container in (dict, tuple) else filter(None, (value,)):
-            if isinstance(one, int):
-                parts += _varint(number << 3 | _VARINT), _varint(one)
-            else:
-                data = one.encode(errors="replace") if isinstance(one, str) else encode(one)
-                parts += _varint(number << 3 | _BYTES), _varint(len(data)), data
-    return b"".join(parts)
+            field.type_name = f"{name.title().replace('_', '')}Entry"
+            entry = described.nested_type.add(name=field.type_name, options={"map_entry": True})
+            entry.field.add(name="key", number=1, type=_SCALARS[str])
+            entry.field.add(name="value", number=2, type=_SCALARS[str])
+        elif item in _SCALARS:
+            field.MergeFrom(descriptor_pb2.FieldDescriptorProto(type=_SCALARS[item]))
+        else:
+            field.type_name = item.__name__
 
 
-def _values(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    at = 0
-
-    def varint() -> int:
-        nonlocal at
-        found = 0
-        for place, byte in enumerate(data[at : at + 10]):
-            found |= (byte & 0x7F) << 7 * place
-            if byte < 0x80:
-                at += place + 1
-                return found
-        raise ValueError("a number has no end")
-
-    while at < len(data):
-        number, form = divmod(varint(), 8)
-        if form == _VARINT:
-            yield number, (varint() + 2**63) % 2**64 - 2**63
-            continue
-        length = varint() if form == _BYTES else _FIXED_BYTES.get(form, len(data) + 1)
-        if (at := at + length) > len(data):
-            raise ValueError(f"field {number} has no end")
-        yield number, data[at - length : at]
+def _message_classes() -> dict[str, Any]:
+    schema = descriptor_pb2.FileDescriptorProto(name="dfs_csi.proto", syntax="proto3")
+    for kind in filter(is_dataclass, vars(messages).values()):
+        _describe(kind, schema)
+    return dict(message_factory.GetMessages([schema]))
 
 
-def decode(kind: type[M], data: bytes) -> M:
+_CLASSES = _message_classes()
+
+
+def encode(message: Any) -> bytes:
+    text = json.dumps(asdict(message), ensure_ascii=False).encode(errors="replace")
+    return bytes(json_format.Parse(text, _CLASSES[type(message).__name__]()).SerializeToString())
+
+
+def decode[M](kind: type[M], data: bytes) -> M:
     """Raises ValueError."""
-    fields, found = _fields(kind), dict[str, Any]()  # type: ignore[arg-type]
-    for number, raw in _values(data):
-        if number not in fields:
-            continue
-        name, container, item = fields[number]
-        if isinstance(raw, int) != (item in (int, bool)):
-            raise ValueError(f"{name} has another type")
-        if isinstance(raw, int):
-            value = item(raw)
-        else:
-            value = raw.decode() if item is str else decode(item, raw)
-        if container is dict:
-            found.setdefault(name, {})[value.key] = value.value
-        else:
-            found[name] = (*found.get(name, ()), value) if container is tuple else value
-    return kind(**found)
+    try:
+        message = _CLASSES[kind.__name__].FromString(data)
+    except DecodeError as error:
+        raise ValueError(str(error)) from None
+    fields = json_format.MessageToDict(message, preserving_proto_field_name=True)
+    return msgspec.convert(fields, kind, strict=False)  # there, 64-bit numbers are strings

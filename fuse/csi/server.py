@@ -44,7 +44,7 @@ def identity(name: str) -> Methods:
     return {
         "csi.v1.Identity/GetPluginInfo": answering(m.PluginInfo(name, __version__)),
         "csi.v1.Identity/GetPluginCapabilities": answering(m.Capabilities(offers)),
-        "csi.v1.Identity/Probe": answering(m.Probed(m.Number(True))),
+        "csi.v1.Identity/Probe": answering(m.Probed(m.Number(1))),
         "pluginregistration.Registration/GetInfo": answering(registration),
         "pluginregistration.Registration/NotifyRegistrationStatus": (m.Registered, registered),
     }
