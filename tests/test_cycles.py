@@ -7,7 +7,7 @@ import sys
 
 PROGRAM = """
 import weakref, trio
-from dfs.daemon import _cycles
+from dfs.daemon import garbage
 from dfs.daemon.process import run_process
 
 class Connection:
@@ -23,7 +23,7 @@ async def main(stop):
             await trio.sleep(0.05)
     print("kept" if left() else "freed")
 
-_cycles.EVERY_S = 0.01
+garbage.EVERY_S = 0.01
 run_process(main)
 """
 

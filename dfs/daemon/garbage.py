@@ -1,9 +1,13 @@
-"""Keeps the pauses of Python's garbage collector short in a process where thousands of tasks wait.
+"""Runs Python's garbage collector by the clock, since its own counting fails servers in two ways.
 
-Python collects young objects when their number has grown. While each request that ends is replaced
-by a new one, it does not grow. So the objects of all waiting requests count as young, and the next
-collection stalls every client for a second or more. Here they are collected by the clock instead.
-Old objects are searched for cycles only when the process has become larger.
+Python looks for cycles only after thousands of new objects. But a cycle of a few objects, such as a
+closed connection or a failed call with its traceback, can hold large buffers. A quiet process would
+keep hundreds of those for weeks. So every long-running process runs `collect_regularly`.
+
+While each request that ends is replaced by a new one, the number of young objects does not grow. So
+the objects of all waiting requests count as young, and the next collection stalls every client for
+a second or more. A process where thousands of tasks wait therefore runs `in_short_pauses`. It
+searches old objects only when the process has become larger.
 """
 
 from __future__ import annotations
@@ -17,10 +21,23 @@ import trio
 
 from dfs.runtime import Clock
 
+EVERY_S = 60.0
+# A process that has allocated more since its start searches only its young objects. Searching all
+# would stall it for more than some 20 ms.
+SMALL_BLOCKS = 300_000
+YOUNG, ALL = 1, 2  # generations
 YOUNG_S = 0.5
 STEPS = 20  # between two looks at the size of the process
 GROWTH = 1.5  # since the last full collection, after which the next one is due
 NEVER = 2**31 - 1
+
+
+async def collect_regularly(clock: Clock) -> NoReturn:
+    first_blocks = sys.getallocatedblocks()
+    while True:
+        await clock.sleep(EVERY_S)
+        is_small = sys.getallocatedblocks() - first_blocks < SMALL_BLOCKS
+        gc.collect(ALL if is_small else YOUNG)
 
 
 async def in_short_pauses(
@@ -37,10 +54,10 @@ async def _collect(clock: Clock) -> NoReturn:
     while True:
         for _ in range(STEPS):
             await clock.sleep(YOUNG_S)
-            gc.collect(1)
+            gc.collect(YOUNG)
         blocks = sys.getallocatedblocks()
         if blocks > GROWTH * least_blocks:
-            gc.collect()
+            gc.collect(ALL)
             least_blocks = sys.getallocatedblocks()
         else:
             least_blocks = min(least_blocks, blocks)

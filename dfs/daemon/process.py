@@ -24,7 +24,7 @@ from typing import Any
 import trio
 
 from dfs.config import Chunkserver, Client, Log, Master, load
-from dfs.daemon import _allocator, _cycles, hangups, logs
+from dfs.daemon import _allocator, garbage, hangups, logs
 from dfs.daemon.logs import LogHandler
 from dfs.daemon.reloading import Reloading
 from dfs.errors import Code, Failure, first_failure
@@ -174,7 +174,7 @@ async def _until_signalled(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_watch_signals, stop, hurry)
         nursery.start_soon(_watch_hangups, reload)
-        nursery.start_soon(_cycles.collect_regularly, RealClock())
+        nursery.start_soon(garbage.collect_regularly, RealClock())
         with scheduler.installed():
             await main(stop)
         nursery.cancel_scope.cancel()

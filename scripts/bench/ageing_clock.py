@@ -33,7 +33,7 @@ LOOK_S = 0.1
 JOBS = (
     "dfs.periodic",
     "dfs.daemon._allocator",
-    "dfs.daemon._cycles",
+    "dfs.daemon.garbage",
     "master.history.snapshots.service",
     "master.backup.dumps",
     "chunkserver.scrub.walk",

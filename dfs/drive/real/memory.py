@@ -6,7 +6,6 @@ its heap. Python keeps each arena of 1 MiB that still has one object, be it only
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import sys
 import time
@@ -14,6 +13,8 @@ from collections.abc import Callable
 from typing import NoReturn
 
 import trio
+
+from dfs.daemon import _allocator
 
 LOOK_S = 5.0
 IDLE_S, MUCH_S = 0.1, 1.0  # of processor time: between two looks, and since memory was returned
@@ -33,5 +34,4 @@ async def trim_when_idle(drop_caches: Callable[[], None]) -> NoReturn:
 def _trim() -> None:
     sys._clear_internal_caches()  # they have thousands of names that compiled code has looked up
     gc.collect()  # also empties the free lists
-    if sys.platform == "linux" and hasattr(libc := ctypes.CDLL(None), "malloc_trim"):
-        libc.malloc_trim(0)
+    _allocator.trim()
