@@ -32,7 +32,7 @@ from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
 from chunkserver.fence import Fence
 from dfs.chunk.checksums import verify
-from dfs.config import ChunkserverLimits, Rpc
+from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import Done
@@ -50,9 +50,9 @@ class NewReplicas:
         store: Store,
         pool: Pool,
         fence: Fence,
-        links: NextLinks | None = None,
+        links: NextLinks,
     ) -> None:
-        self._links = links or NextLinks(Rpc())
+        self._links = links
         self._limits = limits
         self._store = store
         self._pool = pool

@@ -135,9 +135,7 @@ class Engine:
             state.set_setting(IDENTITY, folder.identity())
         advance, self._outcomes = self._progress.advance, Outcomes(env.clock)
         api, transfers = _connected(setup, state, advance)
-        self._scanner = Scanner(
-            env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE), self._choices
-        )
+        self._scanner = Scanner(env, state, folder, self._jobs(SUMS_AT_ONCE), self._choices)
         self._follower = follower.Follower(env, state, api, setup.rules, self._choices)
         self._restless = transfers.restless
         parts = setup.device, self._scanner, transfers, self._outcomes, self._jobs(SUMS_AT_ONCE)

@@ -36,9 +36,7 @@ SENT = "sent"  # a setting: a batch has left since the last catch-up
 class Follower:
     """The only writer of the remote tree. `is_due`: the tree is known to be behind."""
 
-    def __init__(
-        self, env: Env, state: State, api: Api, rules: Rules, choices: Choices | None = None
-    ) -> None:
+    def __init__(self, env: Env, state: State, api: Api, rules: Rules, choices: Choices) -> None:
         self._clock, self._state, self._tree = env.clock, state, state.remote
         self._api, self._rules = api, rules
         self._long_poll = LongPoll(env.clock, api)
@@ -48,7 +46,7 @@ class Follower:
         self._left: dict[int, Place] = {}  # in this catch-up: the ids of files that lost a name
         self._arrived: dict[Place, messages.Node] = {}  # and the files that got one
         self._skipped = "", ""  # between these cursors nothing has changed
-        self._choices = choices or Choices(state, rules)
+        self._choices = choices
         self.copy_moves = CopyMoves(state, api, self._choices)
 
     def list_all_soon(self) -> None:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from dfs.drive import reading
 from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
-from dfs.drive.names import ENCRYPTED_MARK, RESTING, SHARE_MARK, Rules, has_rested
+from dfs.drive.names import ENCRYPTED_MARK, RESTING, SHARE_MARK, has_rested
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place, Spot
 from dfs.drive.rename_trail import RenameTrail
 from dfs.drive.seams import OWN, Directory, Env, Folder, Name, Stat
@@ -69,13 +69,12 @@ class Scanner:
         env: Env,
         state: State,
         folder: Folder,
-        rules: Rules,
         jobs: Jobs,
-        choices: Choices | None = None,
+        choices: Choices,
     ) -> None:
         self._env, self._state, self._tree = env, state, state.local
         self._folder, self._jobs = folder, jobs
-        self._choices = choices or Choices(state, rules)
+        self._choices = choices
         self._events: dict[bytes, tuple[float, float]] = {}  # by path: the first and the last
         self._counted, self._everything_s = 0, 0.0
         self._due: dict[Place, float] = {}  # names to look at, and when

@@ -81,20 +81,17 @@ class PendingResync:
 
 
 class Resync:
-    """All chunks that have to be resynced. Without a `queue`, it makes and runs one."""
+    """All chunks that have to be resynced."""
 
-    def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, queue: WorkQueue | None = None
-    ) -> None:
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, queue: WorkQueue) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         chunkservers.retire_version = self.retire_version
         self._limits = shared.limits
         self._patience = Patience(self._limits.settle_wait_s, self._limits.lost_wait_s)
         self._entries: dict[int, PendingResync] = {}
-        self.queue = queue or WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
+        self.queue = queue
         self.early_reports = EarlyReports(shared, chunkservers)
-        self._runs_queue = queue is None
         self._work = self.queue.owner(self._turn)
         self._pool: Pool | None = None
         self.copied_bytes = 0
@@ -231,8 +228,6 @@ class Resync:
         """Resync chunks until cancelled. Then nobody waits for a chunk any longer."""
         self._pool = pool
         try:
-            if self._runs_queue:
-                await self.queue.run()
             await trio.sleep_forever()
         finally:
             for entry in self._entries.values():

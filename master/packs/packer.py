@@ -105,12 +105,12 @@ class Packer:
         chunkservers: Chunkservers,
         resync: Resync,
         jobs: Jobs,
-        shapes: ReplicaShapes | None = None,
+        shapes: ReplicaShapes,
     ) -> None:
         self._shared, self._env, self._tables = shared, shared.env, shared.tables
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
-        self._shapes = shapes or ReplicaShapes(shared, chunkservers)
+        self._shapes = shapes
         self._rewrites_from = 0  # the handle at which the next walk looks for dead blocks
         self._has_space_to_rewrite = False  # when rewrites were last asked for
         self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
