@@ -19,7 +19,7 @@ import mmap
 import os
 import struct
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -55,31 +55,7 @@ class InvalidateName:
     look_again: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidatePages:
-    """Invalidate the pages of these bytes. Those changed through a mapping are written first."""
-
-    inode: int
-    offset: int
-    length_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class Grow:
-    """Invalidate a file's attributes and pages, and raise its size to at least this."""
-
-    inode: int
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class AskSize:
-    """Ask the mount for a file's size. The answer may have to wait for the cluster."""
-
-    inode: int
-
-
-Notice = InvalidateInode | InvalidateName | InvalidatePages | Grow | AskSize
+Notice = InvalidateInode | InvalidateName
 
 
 class Kernel(Protocol):
@@ -94,8 +70,6 @@ class Kernel(Protocol):
     def expire_entry(self, inode_p: int, name: bytes) -> None: ...
 
     def grow(self, inode: int, size_bytes: int) -> None: ...
-
-    def ask_size(self, inode: int) -> None: ...
 
 
 class MountedKernel:
@@ -115,13 +89,9 @@ class MountedKernel:
     STORE = 4  # FUSE_NOTIFY_STORE
     EXPIRE_ONLY = 1  # FUSE_EXPIRE_ONLY
 
-    def __init__(self, stat: Callable[[int], None] = lambda _: None, root: int = 1) -> None:
-        """`stat` has the kernel ask this mount for an inode's attributes.
-
-        `root` is the inode that the kernel calls 1.
-        """
+    def __init__(self, root: int = 1) -> None:
+        """`root` is the inode that the kernel calls 1."""
         self._numbers = {root: pyfuse3.ROOT_INODE}
-        self._stat = stat
         self._unreadable = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE, prot=0)
         self.descriptor: int | None = None  # of /dev/fuse, once mounted; None if it is not known
 
@@ -166,12 +136,6 @@ class MountedKernel:
         except OSError as error:
             if error.errno != errno.EFAULT:
                 raise
-
-    def ask_size(self, inode: int) -> None:
-        try:
-            self._stat(inode)
-        except OSError as error:  # only root may do this
-            log.debug("inode %d: the kernel does not ask for its size: %s", inode, error)
 
 
 class Invalidation:
@@ -253,16 +217,6 @@ class Invalidation:
         match notice:
             case InvalidateInode(inode, attributes_only):
                 self.kernel.invalidate_inode(inode, attributes_only)
-            case InvalidatePages(inode, offset, length_bytes):
-                self.kernel.invalidate_pages(inode, offset, length_bytes)
-            case Grow(inode, size_bytes):
-                # The page with the old end is padded with zeros, so it has to be dropped first.
-                self.kernel.invalidate_inode(inode, False)
-                self.kernel.grow(inode, size_bytes)
-                # `grow` leaves an unread page. Readahead would skip it and read what follows first.
-                self.kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
-            case AskSize(inode):
-                self.kernel.ask_size(inode)
             case InvalidateName(parent, name, look_again=True):
                 self.kernel.expire_entry(parent, name)
             case InvalidateName(parent, name):
