@@ -23,12 +23,6 @@ def overlap(one: Range, other: Range) -> bool:
     return one[0] < other[1] and other[0] < one[1]
 
 
-def without(ranges: list[Range], start: int, stop: int) -> list[Range]:
-    """The parts of the ranges that are not between `start` and `stop`."""
-    before = [(first, min(last, start)) for first, last in ranges if first < start]
-    return before + [(max(first, stop), last) for first, last in ranges if last > stop]
-
-
 def around(span: Range, holes: Iterable[Range]) -> list[Range]:
     """The parts of the span that lie in none of the holes, in rising order."""
     start, stop = span

@@ -16,7 +16,7 @@ from dfs.messages.operations import Create
 from fuse._coherence.floods import WAITING_MAX, Origin
 from fuse._coherence.notices import Barrier, DropPages, End, RaiseSize
 from fuse._coherence.page_cache import PageCache
-from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around, without
+from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around
 from fuse._coherence.write_calls import PAUSE_S, QUESTION_S, STALLED_PAUSES
 from fuse.handles import Handles
 from tests.credentials.tenant import fails_with
@@ -116,7 +116,6 @@ def play(story, *, kernel_drops=True):
 
 
 def test_what_is_left_of_ranges():
-    assert without([(0, 10), (20, 30)], 5, 25) == [(0, 5), (25, 30)]
     assert around((0, 10), [(8, 12), (2, 4), (3, 5), (20, 30)]) == [(0, 2), (5, 8)]
 
 
