@@ -11,7 +11,7 @@ from master.chunks.resync import Resync
 from master.clients.requests import Clients
 from tests.replay import rig
 from tests.replay.crowding import refused
-from tests.replay.rig import ANN
+from tests.replay.rig import ANN, BOB
 from tests.replay.scenes import LARGE, OTHER, failing, scene
 from tests.simulation.taps import Taps
 
@@ -28,7 +28,7 @@ async def full_but_with_credit(s):
 @asynccontextmanager
 async def not_refused_yet(s, name):
     """Ann's closed file waits for the trash. Bob wants it, so only the leader can change it."""
-    file = await s.file(name)
+    file = await s.file(name, mode=0o644)
     s.cluster.leadership().chunkservers.frees_space = lambda: True
     async with full_but_with_credit(s):
         await file.write(0, LARGE)
@@ -54,6 +54,16 @@ async def a_file_is_emptied_before_its_data_is_refused(s):
     async with not_refused_yet(s, b"file") as inode:
         await s.ann.set_attributes(ops.SetAttributes(inode, ANN, size_bytes=0))
     await s.expect({b"file": b""})
+
+
+@scene()
+async def data_that_was_dropped_for_a_removal_that_fails_is_reported(s):
+    async with not_refused_yet(s, b"file") as inode:
+        with failing(errno.EACCES):
+            await s.ann.set_attributes(ops.SetAttributes(inode, BOB, size_bytes=0))
+    s.empty_disks()
+    with failing(errno.ENOSPC):
+        await s.ann.sync_all()
 
 
 @scene()

@@ -28,6 +28,8 @@ class FileSpace:
 
     __slots__ = (
         "_dirty",
+        "_dropped_for",
+        "_on_lost",
         "_removals",
         "_shared",
         "_waiters",
@@ -38,8 +40,11 @@ class FileSpace:
         "undecided",
     )
 
-    def __init__(self, shared: Shared, dirty: DirtyBuffer) -> None:
-        self._shared, self._dirty = shared, dirty
+    def __init__(
+        self, shared: Shared, dirty: DirtyBuffer, on_lost: Callable[[Failure], None]
+    ) -> None:
+        self._shared, self._dirty, self._on_lost = shared, dirty, on_lost
+        self._dropped_for: Failure | None = None  # the refusal of data that a removal has dropped
         self._removals = 0  # calls in progress that remove or empty the file
         self._waiters: dict[trio.CancelScope, Failure | None] = {}  # see `until_refused`
         self.accepted = 0  # number of the newest accepted write
@@ -94,17 +99,24 @@ class FileSpace:
         """The body removes or empties the file, and may have to wait for its data.
 
         So data that lacks space is dropped, even if it is refused only meanwhile. A call that
-        fails without waiting drops nothing.
+        fails without waiting drops nothing. One that fails later has lost that data, which is
+        reported like any write error.
         """
         self._removals += 1
         try:
             yield
             self._drop_if_unwanted()
+            self._dropped_for = None
         finally:
             self._removals -= 1
+            if self._dropped_for is not None and not self._removals:
+                refusal, self._dropped_for = self._dropped_for, None
+                self._on_lost(refusal)
 
     def _drop_if_unwanted(self) -> None:
         if self._removals and self.stuck:
+            if self._dirty.oldest() <= self.accepted:
+                self._dropped_for = self.refusal
             self.accepted = 0
             self._shared.dirty_budget.give_back(self._dirty.discard_unsent())
 

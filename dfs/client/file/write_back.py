@@ -76,7 +76,7 @@ class WriteBack:
         self._unsynced, self._errors = history.unsynced, history.errors
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
-        self.space = FileSpace(shared, self._dirty)
+        self.space = FileSpace(shared, self._dirty, self._failed)
         self._uncommitted = Uncommitted(self.space.oldest_open)
         self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
