@@ -69,6 +69,7 @@ UNKNOWN_LISTED = 4096  # replicas in `Remains`
 LOG_AFTER_S = 10.0
 ANSWERED_S = 0.1  # until the answer to a command has left
 _LOOK_S = 0.5  # between two looks at the progress of the disks
+_MEASURE_S = 1.0  # the answer to an order waits so long for the figures of a slow disk
 MASTERS_BEATS = 5  # heartbeats between two requests for the addresses of the masters
 
 
@@ -547,7 +548,11 @@ class ControlConnection:
 
     async def _delete_replicas(self, request: Request) -> Deleted:
         message: DeleteReplicas = request.message
-        return Deleted(await self._delete(message.replicas))
+        kept = await self._delete(message.replicas) if message.replicas else ()
+        with self._env.clock.move_on_after(_MEASURE_S):
+            await self._look_at_self()
+            return Deleted(kept, self._board.disks)
+        return Deleted(kept)
 
     async def _delete(self, replicas: Sequence[tuple[int, int]]) -> tuple[int, ...]:
         """Delete replicas up to the given versions. Returns the handles of those that stay."""

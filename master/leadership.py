@@ -276,7 +276,13 @@ class Leadership:
         self.remains.needs_space = self._needs_nameless_files
         clients.use_report_s = self.idleness.report_s
         operations = self._operations = Operations(
-            shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
+            shared,
+            self.sessions,
+            self.leases,
+            self.chunkservers,
+            self.resync,
+            self.repair,
+            self.deletions,
         )
         operations.limited = self.access.checked
         operations.on_class_set = self.packs.wake

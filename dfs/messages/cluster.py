@@ -222,10 +222,12 @@ class DeleteReplicas(Message, tag=149):
 class Deleted(Message, tag=165):
     """`kept`: replicas that still exist.
 
-    They are newer, being copied, or their disk refused the deletion.
+    They are newer, being copied, or their disk refused the deletion. `disks` were measured
+    afterwards; there are none if that took long. So an empty order asks for the present space.
     """
 
     kept: tuple[int, ...] = ()
+    disks: tuple[DiskReport, ...] = ()
 
 
 class SettleChunk(Message, tag=150):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -158,10 +158,13 @@ class Repair:
         self._leaving.cancel_moves(server)
         self.cancel_piece_moves(server)
 
-    def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
+    def has_space_elsewhere(
+        self, handle: int, servers: tuple[int, ...], *, ample: Collection[int] = ()
+    ) -> bool:
         """Whether a server without a replica of the chunk could replace these, or one has done so.
 
-        Servers that the chunk has just left do not count: they may have been full as well.
+        Servers that the chunk has just left do not count, unless they are known to have `ample`
+        space: they may have been full as well.
         """
         found, fleet = self._find(handle), self.views()
         if found is None:
@@ -171,7 +174,8 @@ class Repair:
         if others and not needs.redundancy.is_endangered(len(others)):
             return True  # the writer has not seen the new set yet
         recent = self._just_left(self._dropped(handle, fleet))
-        needs = replace(needs, leaving=servers, avoid=(*needs.avoid, *recent))
+        doubted = [s for s in (*needs.avoid, *recent) if s not in ample]
+        needs = replace(needs, leaving=servers, avoid=doubted)
         return choose_target(needs, (), fleet, UNBOUNDED) is not None
 
     def mean_size_bytes(self, default: int = CHUNK_BYTES) -> int:

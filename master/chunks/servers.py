@@ -437,7 +437,7 @@ class Chunkservers:
     ) -> tuple[int, ...] | None:
         """Have a server delete replicas, each up to a version. Returns those that it has kept.
 
-        None if it does not answer.
+        None if it does not answer. The answer also brings its free space up to date.
         """
         try:
             order = DeleteReplicas(replicas)
@@ -447,6 +447,8 @@ class Chunkservers:
                 "chunkserver %d did not delete %d replicas: %s", server, len(replicas), error
             )
             return None
+        if answer.disks and (live := self._live.get(server)):
+            live.disks = answer.disks
         return answer.kept
 
     # -- handlers

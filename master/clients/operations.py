@@ -48,6 +48,8 @@ from dfs.namespace import _reassigning, read_only
 from dfs.namespace.junctions import MOVE_RECORD, UNUSABLE
 from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
+from master.chunks.deletions import Deletions
+from master.chunks.measuring import Measuring
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import FREE_LEAST, Chunkservers
@@ -78,13 +80,15 @@ class Operations:
         chunkservers: Chunkservers,
         resync: Resync,
         repair: Repair,
+        deletions: Deletions,
     ) -> None:
-        self._raft, self._tables, self._clock = shared.raft, shared.tables, shared.env.clock
+        self._raft, self._tables = shared.raft, shared.tables
         self._leases = leases
         self._gate = Gate(shared, leases)
         self._gate.on_over = self._resync_changed
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
+        self._deletions, self._measuring = deletions, Measuring(shared.env, chunkservers)
         self._disk_space = DiskSpace(shared)
         self._clones = CloneSealer(shared, resync)
         # Whether full masters get space soon.
@@ -182,20 +186,29 @@ class Operations:
         if not has_space:
             if self._chunkservers.awaits_reports():
                 raise Failure(Code.OVERLOADED, "the new leader waits for its chunkservers")
-            await self._until_reported(message.servers)
             text = f"no other chunkserver has space for chunk {message.handle:x}"
-            if self._chunkservers.frees_space():
-                raise Failure(Code.OVERLOADED, f"{text}; the trash frees space", detail=FREEING)
+            if self._chunkservers.frees_space() or await self._may_get_space(message):
+                raise Failure(Code.OVERLOADED, f"{text}; space is on its way", detail=FREEING)
             raise Failure(Code.DISK, text, errno=errno.ENOSPC)
         if message.handle:
             self._repair.move_away(message.handle, message.servers, hurried=True)
         return Done()
 
-    async def _until_reported(self, full: tuple[int, ...]) -> None:
-        """Wait for a heartbeat if servers have filled up since their last one."""
-        known = (self._chunkservers.find(server) for server in full)
-        if any(one and one.free_bytes >= FREE_LEAST * one.total_bytes for one in known):
-            await self._clock.sleep(1.2 * self._limits.heartbeat_s)
+    async def _may_get_space(self, message: MoveAway) -> bool:
+        """Whether the writer should try again, by the servers' present figures (J18).
+
+        Those that have refused it may have deleted replicas since, and no longer look full.
+        """
+        servers, handle = self._chunkservers, message.handle
+        is_known = await self._measuring.refresh()
+        full = [live for live in map(servers.find, message.servers) if live]
+        if not is_known or servers.frees_space() or self._deletions.free_space_on(full):
+            return True
+        if not handle:
+            return servers.can_place_without(message.servers)
+        ample = {s.id for s in servers.alive() if s.free_bytes >= FREE_LEAST * s.total_bytes}
+        has_space = self._repair.has_space_elsewhere(handle, message.servers, ample=ample)
+        return has_space and self._repair.move_away(handle, message.servers, hurried=True)
 
     async def _apply(self, sender: Sender, message: Submit) -> Submitted:
         """Commit the operations. One that cannot be proposed is refused without the others.

@@ -1,7 +1,7 @@
 """Four simulated mounts fill a small cluster again and again, while its processes stall.
 
-A writer gets no error but ENOSPC, and without stalls it gets that in time. A file that was closed
-without an error is whole, and can be removed.
+A writer gets no error but ENOSPC, only when the live files fill the disks, and without stalls it
+gets that in time. A file that was closed without an error is whole, and can be removed.
 """
 
 import errno
@@ -10,8 +10,8 @@ from functools import partial
 
 import trio
 
-from dfs.config import ChunkserverLimits
-from dfs.errors import Failure
+from dfs.config import ChunkserverLimits, MasterLimits
+from dfs.errors import FREEING_S, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.trash import SetKeep
@@ -22,25 +22,33 @@ from tests.simulation.run import innermost
 from tests.simulation.world import World
 
 MOUNTS = [f"mount-{number}" for number in range(4)]
-SPACE_BYTES = 3 << 20
+SPACES_BYTES = (3 << 20, 12 << 20)  # the first is under a tenth of a disk, so space is always low
 SIZES = (20_000, 100_000, 700_000)
+REPLICA_BYTES = 3 * 4096  # beyond its data: its header, its checksums, and the rest of a page
 REFUSED_WITHIN_S = 30.0
+KEPT_AFTER_S = 30.0  # the trash keeps no younger file
 
 
 class Filling:
     def __init__(self, world, directory, seed, turns):
         self.world, self.seed, self.turns = world, seed, turns
         self.chance = random.Random(f"filling/{seed}")
-        self.cluster = SimCluster(world, directory, knobs=Knobs(), masters=1)
+        knobs = Knobs(deletion_grace_s=MasterLimits().deletion_grace_s)
+        self.cluster = SimCluster(world, directory, knobs=knobs, masters=1)
+        self.cluster.data_dirs = dict.fromkeys(self.cluster.chunkservers, ("/disk-a",))
         self.stall_s = self.chance.choice((0.0, 0.5, 3.0, 9.0))
+        self.space_bytes = SPACES_BYTES[seed % 2 == 0]
+        self.capacity_bytes = ChunkserverLimits().reserve_bytes + self.space_bytes
         self.refusals = 0
+        self.live = {}  # inode -> bytes, with those of the write in progress
+        self.removed = {}  # inode -> when
 
     async def main(self):
         cluster = self.cluster
         await cluster.start()
         await cluster.until_leader()
         for name in cluster.storing:
-            self.world.disk(name).capacity_bytes = ChunkserverLimits().reserve_bytes + SPACE_BYTES
+            self.world.disk(name).capacity_bytes = self.capacity_bytes
         async with cluster.client("admin") as admin, trio.open_nursery() as nursery:
             await cluster.until_registered(admin, 3)
             await self.world.clock.sleep(5.0)  # until the leader knows how small the disks are
@@ -74,23 +82,41 @@ class Filling:
                 filled[number].set()
                 for event in filled:
                     await event.wait()
-                for name in await rig.listing(client, folder):
+                await self.world.clock.sleep(KEPT_AFTER_S * (turn % 2))
+                for name, row in (await rig.listing(client, folder)).items():
                     await client.perform(Unlink(folder, name, ROOT))
+                    self.removed[row.inode] = self.world.clock.monotonic()
             await trio.sleep_forever()
+
+    def check_full(self, began, opened):
+        """A server has at most one replica of a chunk, so only live files may fill it (J18).
+
+        A removal counts once it has surely reached the leader. A writer that has waited for as
+        long as it may is refused whatever holds the space.
+        """
+        now = self.world.clock.monotonic()
+        known_at = began - 1.0 - 2 * self.stall_s
+        live = [size for file, size in self.live.items() if self.removed.get(file, now) > known_at]
+        held_bytes = sum(live) + len(live) * REPLICA_BYTES
+        is_full = held_bytes > self.space_bytes - self.capacity_bytes // 50  # the reserve for packs
+        assert is_full or now - opened > FREEING_S, f"ENOSPC with {sum(live)} live bytes"
 
     async def store_until_refused(self, client, folder, chance):
         stored, clock = {}, self.world.clock
         while True:
             data, step = chance.randbytes(chance.choice(SIZES)), chance.choice((10_240, 1 << 20))
             file = await rig.create(client, folder, b"%d" % len(stored))
+            opened = clock.monotonic()
             try:
                 for offset in range(0, len(data), step):
                     began = clock.monotonic()
+                    self.live[file.inode] = min(offset + step, len(data))
                     await file.write(offset, data[offset : offset + step])
             except Failure as failure:
                 if errno_of(failure) != errno.ENOSPC:
                     raise
                 assert self.stall_s or clock.monotonic() - began < REFUSED_WITHIN_S
+                self.check_full(began, opened)
                 self.refusals += 1
                 return stored
             finally:

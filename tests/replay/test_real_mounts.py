@@ -16,12 +16,14 @@ from contextlib import closing, contextmanager, suppress
 
 import pytest
 
+from dfs.errors import FREEING_S
 from dfs.upgrade.levels import REMAINS
 from tests.stored.cluster import facts, fill
 from tests.waiting import until
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
+FULL_BYTES = 21 << 20  # `small_disks`, less 1.8 MiB for packs and 12 KiB for each of 100 replicas
 # Python ignores an error of a buffered write unless the program closes the file.
 WRITE = "import sys\nwith open(sys.argv[2], 'wb') as to: to.write(open(sys.argv[1], 'rb').read())"
 
@@ -178,7 +180,10 @@ def storing_commands(source, place):
 
 
 def store_until_refused(local, place, dice):
-    """Return the contents of the files whose programs have exited with 0."""
+    """Return the contents of the files whose programs have exited with 0.
+
+    Also the size of the refused file, and how long its program ran.
+    """
     stored = {}
     for number in range(1000):
         data, name = dice.randbytes(dice.choice((20_000, 300_000, 3_000_000))), f"file-{number}"
@@ -189,7 +194,7 @@ def store_until_refused(local, place, dice):
         source.unlink(missing_ok=True)
         if done.returncode:
             assert "No space left" in done.stderr or "Wrote only" in done.stderr, done.stderr
-            return stored, time.monotonic() - began
+            return stored, len(data), time.monotonic() - began
         stored[name] = data
     raise AssertionError("the cluster does not fill up")
 
@@ -214,19 +219,21 @@ def test_a_program_that_succeeds_on_a_filling_cluster_leaves_a_whole_file(
         (local := tmp_path / f"local-{number}").mkdir(exist_ok=True)
         path = f"{folders[turn % 2]}/{turn}-{number}"
         (place := mounts[number] / path).mkdir()
-        stored, refused_s = store_until_refused(local, place, random.Random(f"{turn} {number}"))
+        dice = random.Random(f"{turn} {number}")
+        stored, refused_bytes, refused_s = store_until_refused(local, place, dice)
         for name, written in stored.items():
             data = (mounts[number - 1] / path / name).read_bytes()
             pages = range(0, max(len(data), len(written)), 4096)
             wrong = [at for at in pages if data[at : at + 4096] != written[at : at + 4096]]
             assert not wrong, f"{place / name}: {len(data)} bytes, wrong {wrong[0]} to {wrong[-1]}"
-        return place, len(stored), round(refused_s, 1)
+        return place, refused_bytes + sum(map(len, stored.values())), round(refused_s, 1)
 
     with ThreadPoolExecutor(count) as pool:
         for turn in range(times):
-            places, files, seconds = zip(*pool.map(work, range(count), [turn] * count), strict=True)
-            print(f"fill {turn}: {files} files, refused after {seconds} s", flush=True)
-            assert sum(files) > 5
+            places, sizes, seconds = zip(*pool.map(work, range(count), [turn] * count), strict=True)
+            print(f"fill {turn}: {sum(sizes)} bytes, refused after {seconds} s", flush=True)
+            # The trash gives way in steps, of which a writer can wait for only two or three (J18).
+            assert sum(sizes) > FULL_BYTES or max(seconds) > FREEING_S
             for place in places:
                 shutil.rmtree(place)
 
@@ -314,7 +321,7 @@ def test_programs_that_run_into_a_pause_and_a_full_cluster_leave_whole_files(
         job = pool.submit(store_until_refused, tmp_path, here, random.Random(1))
         until(lambda: len(os.listdir(here)) > 5)
         fill_during_a_pause(pid, small_disks, there)
-        stored, _ = job.result()
+        stored, *_ = job.result()
     (here / "filler").unlink()
     until(lambda: not waiting_for_space(here, stored))
     assert not waiting_for_space(there, stored)

@@ -2,7 +2,15 @@
 
 import pytest
 
-from tests.replay import aftermath, crossings, crowding, filling, removals, storm  # noqa: F401
+from tests.replay import (  # noqa: F401
+    aftermath,
+    crossings,
+    crowding,
+    filling,
+    old_figures,
+    removals,
+    storm,
+)
 from tests.replay.scenes import SCENES
 
 

@@ -471,8 +471,8 @@ class ChunkWriter:
                 since = self._note_shortage(request.index, failed_at)
                 request.full_since = min(request.full_since, since)
                 is_late = clock.monotonic() > request.full_since + FREEING_S
-                # After a long wait for the masters' answer, the refusal is out of date.
-                may_pass = not is_full or clock.monotonic() > failed_at + FULL_FOR_S
+                # If either answer has taken long, the refusal is out of date.
+                may_pass = not is_full or clock.monotonic() > request.tried_at + FULL_FOR_S
                 goes_on = may_pass and not (is_late or request.backoff.is_over)
             else:
                 goes_on = self._keeps_waiting(last, request)

@@ -14,7 +14,7 @@ from chunkserver.server import ChunkServer
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
-from dfs.messages.cluster import Deleted, DeleteReplicas, FetchReplica, SettleChunk, Settled
+from dfs.messages.cluster import DeleteReplicas, FetchReplica, SettleChunk, Settled
 from dfs.runtime import Env
 from tests.chunkserver.cluster import (
     KEY,
@@ -411,7 +411,7 @@ def test_an_order_to_delete_that_is_older_than_a_copy_leaves_it() -> None:
             await registered(made, 3)
             order = DeleteReplicas(((HANDLE, 2),))
             answer = await made.leader.registered[3].call(order, timeout_s=5)
-            assert answer.message == Deleted((HANDLE,))
+            assert answer.message.kept == (HANDLE,)
             assert await contents(made, 3) == [b"data"] * 3
 
     simulated_site().run(main)
