@@ -46,12 +46,12 @@ TLS = Extension(
 
 
 def lanes(package: str, libraries: list[str]) -> Extension:
-    """Return the extension of all C files in that package's `_lanes`."""
+    """Return the extension of all C files in that package's `lanes`."""
     needed = [f"lib{name}" for name in libraries]
     return Extension(
-        f"{package}._lanes._native",
-        [*sorted(glob(f"{package}/_lanes/*.c")), "dfs/rpc/_lanes/lane.c"],
-        depends=glob("dfs/**/*.h", recursive=True) + glob(f"{package}/_lanes/*.h"),
+        f"{package}.lanes._native",
+        [*sorted(glob(f"{package}/lanes/*.c")), "dfs/net/rpc/lanes/lane.c"],
+        depends=glob("dfs/**/*.h", recursive=True) + glob(f"{package}/lanes/*.h"),
         include_dirs=[".", *(found for name in needed for found in directories(name, "-I"))],
         library_dirs=[found for name in needed for found in directories(name, "-L")],
         libraries=libraries,

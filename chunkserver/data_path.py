@@ -18,11 +18,6 @@ from typing import Any, TypeVar
 
 import trio
 
-from chunkserver import chain
-from chunkserver._next_links import NextLinks
-from chunkserver.chain import ChainRequest
-from chunkserver.chain_waits import WaitingRequests
-from chunkserver.disk._synced_writes import fits_one_trip, write_and_sync
 from chunkserver.disk.background_sync import Streams
 from chunkserver.disk.changes import Part
 from chunkserver.disk.chunk_queues import Turn
@@ -31,13 +26,16 @@ from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from chunkserver.fence import Fence
-from chunkserver.new_replicas import NewReplicas
-from dfs._recent import Recent
-from dfs.chunk.checksums import verify
+from chunkserver.disk.synced_writes import fits_one_trip, write_and_sync
+from chunkserver.writes import chain
+from chunkserver.writes.chain import ChainRequest
+from chunkserver.writes.chain_waits import WaitingRequests
+from chunkserver.writes.fence import Fence
+from chunkserver.writes.new_replicas import NewReplicas
+from chunkserver.writes.next_links import NextLinks
+from dfs.caches.recent import Recent
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
-from dfs.messages._health import NAMED_MAX
 from dfs.messages.chunks import (
     ChunkChanged,
     ChunkData,
@@ -53,9 +51,11 @@ from dfs.messages.chunks import (
     WriteChunk,
 )
 from dfs.messages.common import Done
+from dfs.messages.health import NAMED_MAX
 from dfs.messages.new_chunks import CreateChunks
-from dfs.rpc import Handlers, Pool, Reply, Request
-from dfs.rpc.buffers import BufferPool
+from dfs.net.rpc import Handlers, Pool, Reply, Request
+from dfs.net.rpc.buffers import BufferPool
+from dfs.rules.chunk.checksums import verify
 from dfs.runtime import Buffer, Env
 
 log = logging.getLogger(__name__)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.metrics.instruments import TimingsByName
+from dfs.daemon.metrics.instruments import TimingsByName
 
 
 class StoreMeter:

@@ -8,17 +8,17 @@ from typing import TypeVar
 
 from prometheus_client.core import Metric
 
+from chunkserver.control.leader import ControlConnection
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
-from chunkserver.leader import ControlConnection
 from chunkserver.packs.service import PackService
+from dfs.daemon.metrics.families import Number, counter, gauge, histogram
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CutChunk, ReadChunk, SyncChunk, WriteChunk
 from dfs.messages.cluster import DiskState
 from dfs.messages.new_chunks import CreateChunks
 from dfs.messages.scrubbing import DiskScrub
-from dfs.metrics.families import Number, counter, gauge, histogram
-from dfs.rpc.meter import Meter
+from dfs.net.rpc.meter import Meter
 from dfs.runtime import Env
 
 SCRUB_STATES = ("running", "waiting", "paused", "off", "failed")

@@ -12,44 +12,44 @@ from typing import Any
 
 import trio
 
-from chunkserver._disk_files import DiskListing
-from chunkserver._disk_requests import DiskRequests
-from chunkserver._lanes.engine import Engine
-from chunkserver._lanes.service import Lanes
-from chunkserver._link_tests import echo, time_link
-from chunkserver._relief import Relief
-from chunkserver.admission import ChunkserverAdmission
-from chunkserver.advertised_address import own_address
-from chunkserver.batched_reads import BatchedReads
-from chunkserver.checksum_tables import read_tables
+from chunkserver.access.admission import ChunkserverAdmission
+from chunkserver.control.advertised_address import own_address
+from chunkserver.control.disk_files import DiskListing
+from chunkserver.control.leader import ControlConnection
+from chunkserver.control.link_tests import echo, time_link
+from chunkserver.control.listing import Listing
+from chunkserver.control.relief import Relief
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
-from chunkserver.leader import ControlConnection
-from chunkserver.listing import Listing
-from chunkserver.local_reads import LocalReads
+from chunkserver.disk_requests import DiskRequests
+from chunkserver.lanes.engine import Engine
+from chunkserver.lanes.service import Lanes
 from chunkserver.metrics import ChunkserverMetrics
 from chunkserver.packs.service import PackService
+from chunkserver.reads.batched_reads import BatchedReads
+from chunkserver.reads.checksum_tables import read_tables
+from chunkserver.reads.local_reads import LocalReads
 from chunkserver.resync.copy import Copier
 from chunkserver.resync.member import ResyncMember
 from chunkserver.resync.source import ResyncSource
 from chunkserver.scrub.service import Scrub
-from chunkserver.snapshot_sync import fence_while_away, sync_frozen
+from chunkserver.writes.snapshot_sync import fence_while_away, sync_frozen
 from dfs.config import Chunkserver
 from dfs.config.key_file import Keyring
+from dfs.daemon.metrics.monitor import Monitor
+from dfs.daemon.metrics.rpc import Rpc
 from dfs.errors import Code, Failure
-from dfs.messages._health import Echo, TimeLink
 from dfs.messages.chunks import ReadTables
 from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
 from dfs.messages.credentials import EndWrites
+from dfs.messages.health import Echo, TimeLink
 from dfs.messages.load import GetLoad
 from dfs.messages.snapshots import SyncFrozen
-from dfs.metrics.monitor import Monitor
-from dfs.metrics.rpc import Rpc
-from dfs.rpc import Endpoint, Handlers, Identity, Pool, Request, serve
-from dfs.rpc.codec import Message
-from dfs.rpc.key_report import key_handlers
-from dfs.rpc.load_report import load_handlers
+from dfs.net.rpc import Endpoint, Handlers, Identity, Pool, Request, serve
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.key_report import key_handlers
+from dfs.net.rpc.load_report import load_handlers
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -255,7 +255,7 @@ async def run(
 
 def _compiled_engine(env: Env) -> Engine | None:
     try:
-        from chunkserver._lanes.compiled import CompiledEngine
+        from chunkserver.lanes.compiled import CompiledEngine
     except ImportError as error:
         advice = "install gcc, libssl-dev and libxxhash-dev, then dfs anew"
         log.info("%s: reads are slower without lanes: %s; %s", env.name, error, advice)

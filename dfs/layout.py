@@ -24,7 +24,7 @@ XATTR_VALUE_MAX_BYTES = 64 * 1024
 LINK_MAX = 2**31 - 1
 
 ROOT_INODE = 1
-LAST_SHARD = 48  # `dfs.namespace.shard_inodes` has no numbers for more
+LAST_SHARD = 48  # `dfs.rules.namespace.shard_inodes` has no numbers for more
 RECOVERY_JUMP = 2**40  # added to numbers and versions by a recovery of the masters
 
 

@@ -1,11 +1,16 @@
 """The mount: a cluster as an ordinary directory, through pyfuse3.
 
-`command` and `unmounting` have the commands, and `mounting` the lifecycle of one mount. `waiter`
-fetches the kernel's requests, `operations` handles them, and `calls` those that pyfuse3 does not
-pass on. `kernel_cache` decides what the kernel may cache, and `invalidation` revokes that;
-`_coherence` does both for the pages and sizes of open files.
-Everything uses `dfs.client` through `backend`. What programs can count on is in
-`docs/reference/posix.md`.
+`command` and `unmounting` have the commands. `waiter` fetches the kernel's requests, and `calls`
+handles those that pyfuse3 does not pass on. Everything uses `dfs.client` through `backend`.
+
+    lifecycle   options, mounting, the supervisor, and systemd
+    handlers    turns the kernel's requests into calls of the client
+    callers     the credentials and the fate of the program that sent a request
+    coherence   what the kernel may cache, and how that is invalidated
+    lanes       threads in C that answer reads
+    csi         the driver for Kubernetes; `resuming` lets its mounts outlive their process
+
+What programs can count on is in `docs/reference/posix.md`.
 """
 
 import contextlib

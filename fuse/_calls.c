@@ -650,7 +650,7 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 9 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
+#define FORM 9 /* of what is answered: calls.py, _runs.c and lanes/module.c have the same; all rise together */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

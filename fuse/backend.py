@@ -12,9 +12,9 @@ from typing import Any, Protocol, TypeVar
 
 import trio
 
-from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.access_times import Policy
 from dfs.client.file.runs import Run
+from dfs.client.lanes.settled_file import SettledFile
 from dfs.errors import ignoring
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
@@ -60,7 +60,7 @@ class BackendFile(Protocol):
         ...
 
     def settled(self) -> SettledFile | None:
-        """The file as lanes (`fuse._lanes`) read it; None if they may not."""
+        """The file as lanes (`fuse.lanes`) read it; None if they may not."""
 
     def write_at_once(
         self, offset: int, data: Buffer, caller: Credentials | None = None, appends: bool = False

@@ -5,7 +5,7 @@ handler returns the answer, or a coroutine that finds it. The coroutine runs in 
 not in one of pyfuse3's tasks. So a program that waits for a lock does not delay other requests.
 
 Any signal interrupts a program that waits for a lock. Other requests are cancelled only when their
-program is killed (`fuse.killed_callers`).
+program is killed (`fuse.callers.killed_callers`).
 
 Without the compiled part the kernel handles file locks by itself, and other mounts do not see them.
 So the mount then begins only with `--local-locks`.
@@ -35,7 +35,7 @@ from dfs.messages.common import ROOT, Credentials
 from fuse.errors import errno_of
 
 if TYPE_CHECKING:
-    from fuse.killed_callers import Waiting
+    from fuse.callers.killed_callers import Waiting
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
 RESENT = 1 << 63  # FUSE_UNIQUE_RESEND
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 9  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
+FORM = 9  # version of the interface to `_calls`, `_runs` and `lanes`, which have the same number
 
 
 def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:

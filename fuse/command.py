@@ -4,8 +4,8 @@
 mount answers. Until then the child writes errors to the user's standard error, so a failure is one
 clear line. Afterwards the child writes to its log file only.
 
-With `--keep` the child stays as a supervisor (`fuse.supervisor`), and starts the mount's processes
-as its own children.
+With `--keep` the child stays as a supervisor (`fuse.lifecycle.supervisor`), and starts the mount's
+processes as its own children.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ import click
 
 from dfs.daemon import hangups
 from dfs.errors import Failure
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from fuse.unmounting import EXIT_FAILED, dfs_at, fail
 
 if TYPE_CHECKING:
     from dfs.config import Client
     from dfs.daemon.mountinfo import Mounted
     from dfs.daemon.reloading import Reloading
-    from fuse.mounting import MountOptions
-    from fuse.options import Options
+    from fuse.lifecycle.mounting import MountOptions
+    from fuse.lifecycle.options import Options
 
 EXIT_CONFIG = 2
 READY = b"ready"
@@ -45,7 +45,7 @@ OF_THE_PROCESS = frozenset({"noatime", "nodiratime"})
 def preload() -> None:
     """Import the modules that `mount` needs."""
     from dfs.runtime import real  # noqa: F401
-    from fuse import mounting  # noqa: F401
+    from fuse.lifecycle import mounting  # noqa: F401
 
 
 @click.command()
@@ -132,9 +132,9 @@ def mount(
         sys.exit(_supervised(place, serve, ready) if keep else serve(ready))
     log_path = os.path.abspath(os.path.expanduser(log_file or _default_log_path(place.mountpoint)))
     if not log_file:
-        from dfs.runtime.real import _own_log
+        from dfs.runtime.real import own_log
 
-        _own_log.mark(log_path)
+        own_log.mark(log_path)
     sys.exit(_start_in_background(reloading, place, log_path, keep=keep))
 
 
@@ -173,7 +173,7 @@ def _options(
     local_locks: bool,
 ) -> Options:
     """The options given by `-o`, together with those that have a flag of their own."""
-    from fuse.options import parse
+    from fuse.lifecycle.options import parse
 
     try:
         found = parse(texts)
@@ -190,7 +190,7 @@ def _options(
 
 def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
     try:
-        from fuse.mounting import MountOptions
+        from fuse.lifecycle.mounting import MountOptions
     except ImportError as error:
         fail(f"{error}: install the package fuse3, and then dfs anew if that does not help")
     everybody = os.geteuid() == 0 if asked.allow_other is None else asked.allow_other
@@ -222,7 +222,7 @@ def _credential_in(key_file: str) -> str:
 
 def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     """Change the kernel's options of an existing mount, as far as they are named."""
-    from fuse.options import parse
+    from fuse.lifecycle.options import parse
 
     mounted = dfs_at(directory)
     kernel = parse(texts, mounted.options & mountpoints.FLAGS.keys()).kernel
@@ -293,7 +293,7 @@ def _serve(
 
     from dfs.daemon.process import log_as, run_process
     from dfs.runtime.real import RealEnv
-    from fuse import mounting
+    from fuse.lifecycle import mounting
 
     config = reloading.config
     with contextlib.redirect_stderr(log_to):
@@ -309,7 +309,7 @@ def _supervised(
     place: MountOptions, serve: Callable[[Callable[[], None]], int], on_ready: Callable[[], None]
 ) -> int:
     from dfs.daemon.process import log_to_stderr
-    from fuse.supervisor import keep
+    from fuse.lifecycle.supervisor import keep
 
     def begin() -> None:
         on_ready()
@@ -393,7 +393,7 @@ def _be_the_process(
 
 
 def _leave_the_session(config: Client, place: MountOptions) -> None:
-    from fuse import systemd
+    from fuse.lifecycle import systemd
 
     try:
         systemd.enter_scope(place.mountpoint, config.mount.sync_timeout_s)

@@ -14,9 +14,9 @@ from typing import Any
 import pyfuse3
 from prometheus_client.core import Metric
 
-from dfs.client._lanes.meter import LaneMeter
-from dfs.metrics.families import counter, gauge, histogram
-from dfs.metrics.instruments import CountsByName, Timings, TimingsByName
+from dfs.client.lanes.meter import LaneMeter
+from dfs.daemon.metrics.families import counter, gauge, histogram
+from dfs.daemon.metrics.instruments import CountsByName, Timings, TimingsByName
 from dfs.runtime import Env
 
 Handler = Callable[..., Awaitable[Any]]

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from dfs.client.file.runs import RunLimits
 from dfs.messages.common import Credentials
 from fuse import calls
-from fuse.handles import Handle
+from fuse.handlers.handles import Handle
 
 SMALL_BYTES = 1 << 16  # as in `_runs.c`
 STREAK = 8

@@ -22,7 +22,8 @@ import click
 
 from dfs.daemon.mountinfo import Mounted
 from dfs.errors import Failure
-from fuse import mountpoints, processes
+from fuse.callers import processes
+from fuse.lifecycle import mountpoints
 
 EXIT_FAILED = 1
 EXIT_UMOUNT_FAILED = 32  # of umount(8)

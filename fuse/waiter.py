@@ -19,7 +19,7 @@ must hold:
 4. Requests go to as few tasks as possible. pyfuse3 asks for another task with each request, up to
    `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task. While a FUSE
    notification about an open file is in flight, there is no such limit: any unread request may hold
-   a lock that the notification waits for (`fuse._coherence`).
+   a lock that the notification waits for (`fuse.coherence`).
 5. When the connection has ended (error condition on the descriptor, an aborted read, `end`, or
    pyfuse3 closing it), all tasks return. Otherwise pyfuse3's main would never return, or would
    raise before the mount has made its data durable.
@@ -28,7 +28,7 @@ If a caller dies between the poll and the read, the kernel withdraws its request
 returns at once (`fuse.calls.never_block`), unless the compiled part is missing.
 
 When a run of small writes is due, it gets the requests first (`fuse.runs`). So does a run of reads,
-and reads that lanes have returned come before all others (`fuse._lanes.kernel_reads`).
+and reads that lanes have returned come before all others (`fuse.lanes.kernel_reads`).
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ import trio
 
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
-from fuse._coherence.notices import Notices
-from fuse._lanes.kernel_reads import KernelReads
-from fuse.killed_callers import OF_PYFUSE3
+from fuse.callers.killed_callers import OF_PYFUSE3
+from fuse.coherence.notices import Notices
+from fuse.lanes.kernel_reads import KernelReads
 from fuse.runs import Runs
 
 log = logging.getLogger(__name__)

@@ -32,7 +32,7 @@ from dfs.messages.cluster import (
     RemoveMaster,
     TransferLeadership,
 )
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ASK_AGAIN_S = 5.0  # interval of requests while a new master catches up
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dfs.messages.common import Done
 from dfs.messages.kms import SILENT_S, GatewayKeys
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from dfs.runtime import Env
 
 GATEWAYS_MAX = 256

@@ -79,11 +79,10 @@ from dfs.messages.identities import GetHolder, GetIdentities
 from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpens
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
-from dfs.rpc import Handlers, Pool, Request
-from master._health.chunkservers import ChunkserverHealth
-from master._health.relief import Relief
+from dfs.net.rpc import Handlers, Pool, Request
 from master.access.service import VolumeAccess
 from master.access.volumes import VolumeService
+from master.callbacks import check_connected
 from master.check.service import CheckService
 from master.chunks.deletions import Deletions
 from master.chunks.disaster_recovery import Recovery
@@ -104,15 +103,16 @@ from master.clients.reaper import Reaper
 from master.clients.remains import RemainsKeeper
 from master.clients.removed_files import RemovedFiles
 from master.clients.requests import Clients
-from master.connections import check_connected
 from master.credentials.service import CredentialService
 from master.erasure.cleaning import Parts
 from master.erasure.service import ErasureService
 from master.gateway_keys import GatewayKeyReports
-from master.history._mass_changes.service import AlertService
-from master.history._rewinds import RewindService
+from master.health.chunkservers import ChunkserverHealth
+from master.health.relief import Relief
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
+from master.history.mass_changes.service import AlertService
+from master.history.rewinds import RewindService
 from master.history.snapshots.service import SnapshotService
 from master.history.snapshots.taking import Taking
 from master.history.trash import Trash

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dfs.daemon.metrics.instruments import CountsByName, Timings
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer
 from dfs.messages.mirror import LinkReport
 from dfs.messages.operations import Operation
-from dfs.metrics.instruments import CountsByName, Timings
 
 
 class MasterMeter:

@@ -14,12 +14,12 @@ from typing import NoReturn
 
 from prometheus_client.core import Metric
 
-from dfs.admin._durability import worst_by_class
+from dfs.admin.durability import worst_by_class
+from dfs.daemon.metrics.families import Values, counter, gauge, histogram
+from dfs.daemon.metrics.jobs import JobMetrics
 from dfs.messages.cluster import Durability, RepairStatus
 from dfs.messages.erasure import ErasureStatus
 from dfs.messages.mirror import Role
-from dfs.metrics.families import Values, counter, gauge, histogram
-from dfs.metrics.jobs import JobMetrics
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
@@ -32,7 +32,9 @@ from master.packs.service import PackService
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
-from master.state import _alerts, queries, storage_classes
+from master.state import queries
+from master.state.activity import alerts
+from master.state.packs import storage_classes
 
 log = logging.getLogger(__name__)
 
@@ -285,7 +287,7 @@ class MasterMetrics:
         about = "for how long a scheduled snapshot has been due."
         yield _of_leader("snapshot_late_seconds", about, late_s)
         about = "open alerts about mass changes."
-        yield _of_leader("mass_change_alerts", about, len(_alerts.listed(self._store)))
+        yield _of_leader("mass_change_alerts", about, len(alerts.listed(self._store)))
         yield _of_leader("trash_names", "names in the trash.", found.trash_names)
         about = "names that have left the trash early in the last week."
         yield _of_leader("evicted_names", about, sum(day.names for day in found.evicted))

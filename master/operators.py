@@ -15,7 +15,7 @@ import msgspec
 from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import CHUNK_BYTES
-from dfs.messages._alerts import Alert
+from dfs.messages.alerts import Alert
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
@@ -46,13 +46,14 @@ from dfs.messages.erasure import ErasureStatus
 from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
-from dfs.namespace import _gateway_notes
-from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import FLOOR, OURS
-from master.backup._space import lacking_bytes
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.levels import FLOOR, OURS
+from dfs.rules.namespace import gateway_notes
+from master.backup.space import lacking_bytes
+from master.callbacks import required
 from master.chunks import margins, repair_plan
-from master.chunks._durability import Estimator
 from master.chunks.deletions import Deletions
+from master.chunks.durability import Estimator
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.repair import Repair
@@ -61,10 +62,9 @@ from master.chunks.repair_queue import Assessment
 from master.chunks.resync import Resync
 from master.chunks.servers import FREE_LEAST, Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
-from master.connections import required
-from master.history._mass_changes.scopes import open_alerts
+from master.history.mass_changes.scopes import open_alerts
 from master.history.snapshots import scheduling
-from master.history.snapshots._fallbacks import fallbacks
+from master.history.snapshots.fallbacks import fallbacks
 from master.history.snapshots.summary import summary
 from master.mirror.site import status_of
 from master.shards.status import shard_status
@@ -178,7 +178,7 @@ class Operators:
             if heard
             else None,
             shard=shard_status(self._shared),
-            gateway_notes=_gateway_notes.read(self._tables),
+            gateway_notes=gateway_notes.read(self._tables),
             rescue_folders=() if request.connection.credential else self.rescue_folders(),
         )
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 
-from dfs.periodic import Periodic
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 
 class LeaderJob(Periodic):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchReport, SearchStatus
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import search

@@ -15,28 +15,28 @@ import trio
 
 from dfs.config import Master
 from dfs.config.key_file import Keyring
-from dfs.messages._master_health import ProbeMaster
+from dfs.daemon.metrics.monitor import Monitor
+from dfs.daemon.metrics.rpc import Rpc
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.erasure import ErasureStatus
 from dfs.messages.kms import GatewayKeys
+from dfs.messages.master_health import ProbeMaster
 from dfs.messages.metadata import Submit, SubmitDone
 from dfs.messages.search import SearchStatus
-from dfs.metrics.monitor import Monitor
-from dfs.metrics.rpc import Rpc
-from dfs.namespace.tables import Tables
-from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
-from dfs.rpc.key_report import key_handlers
-from dfs.rpc.load_report import load_handlers
+from dfs.net.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
+from dfs.net.rpc.key_report import key_handlers
+from dfs.net.rpc.load_report import load_handlers
+from dfs.rules.namespace.tables import Tables
 from dfs.runtime import Env
-from master._health.master_probes import answer_probe
-from master._health.master_watch import MasterWatch
 from master.backup.dumps import Dumps
 from master.backup.opening import open_store
 from master.check.audit import remove_copy
 from master.chunks.servers import Chunkservers
 from master.credentials.admission import MasterAdmission
 from master.erasure.own_files import OwnFiles
+from master.health.master_probes import answer_probe
+from master.health.master_watch import MasterWatch
 from master.leadership import Leadership
 from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons

@@ -8,8 +8,8 @@ import trio
 
 from dfs.config import Master, MasterLimits
 from dfs.errors import Failure
-from dfs.namespace.tables import Tables
-from dfs.rpc import Endpoint
+from dfs.net.rpc import Endpoint
+from dfs.rules.namespace.tables import Tables
 from dfs.runtime import Env
 from master.meter import MasterMeter
 from master.raft import RaftNode

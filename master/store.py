@@ -25,11 +25,11 @@ from itertools import islice
 import trio
 
 from dfs.config import Raft
+from dfs.daemon.metrics.instruments import Timings
 from dfs.errors import Failure
-from dfs.metrics.instruments import Timings
+from dfs.rules import levels
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, changes_in_range, merged
-from dfs.upgrade import levels
 from master.tables import DENTRIES, INODES, SETTINGS, STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log

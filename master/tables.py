@@ -1,19 +1,19 @@
 """The names of the tables of a master's state.
 
 They are the tables of the namespace's rows, and those of the masters' other records.
-`dfs.namespace.records` and `master.state.records` describe their keys and values.
+`dfs.rules.namespace.records` and `master.state.records` describe their keys and values.
 """
 
 from __future__ import annotations
 
-from dfs.namespace.tables import CONTENTS as CONTENTS
-from dfs.namespace.tables import DENTRIES as DENTRIES
-from dfs.namespace.tables import DIRINDEX as DIRINDEX
-from dfs.namespace.tables import EXTENTS as EXTENTS
-from dfs.namespace.tables import INODES as INODES
-from dfs.namespace.tables import ROW_TABLES
-from dfs.namespace.tables import SYMLINKS as SYMLINKS
-from dfs.namespace.tables import XATTRS as XATTRS
+from dfs.rules.namespace.tables import CONTENTS as CONTENTS
+from dfs.rules.namespace.tables import DENTRIES as DENTRIES
+from dfs.rules.namespace.tables import DIRINDEX as DIRINDEX
+from dfs.rules.namespace.tables import EXTENTS as EXTENTS
+from dfs.rules.namespace.tables import INODES as INODES
+from dfs.rules.namespace.tables import ROW_TABLES
+from dfs.rules.namespace.tables import SYMLINKS as SYMLINKS
+from dfs.rules.namespace.tables import XATTRS as XATTRS
 
 CHUNKS = "chunks"
 REPLICA_SETS = "replica_sets"

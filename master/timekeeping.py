@@ -11,7 +11,7 @@ import logging
 from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.shared import Shared
 from master.state import clock_jumps
 

@@ -1,6 +1,6 @@
 """Raises the state's level during an upgrade, once all nodes know the next one.
 
-`dfs.upgrade.levels` has the rules. All members of the group of masters and all registered
+`dfs.rules.levels` has the rules. All members of the group of masters and all registered
 chunkservers must know the level. A node that is away prevents the rise, since it may return with
 any release. Clients count only while they have a session, and only for levels that concern them.
 
@@ -22,10 +22,10 @@ from typing import Any
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession, RegisterOpens
-from dfs.namespace.tables import Tables
-from dfs.rpc import Handlers, Request
-from dfs.rpc.codec import encode
-from dfs.upgrade.levels import FLOOR, HIGHEST, LEVELS, Release, refusal
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.codec import encode
+from dfs.rules.levels import FLOOR, HIGHEST, LEVELS, Release, refusal
+from dfs.rules.namespace.tables import Tables
 from master.chunks.servers import Chunkservers
 from master.leases.sessions import LiveSessions
 from master.raft import formats

@@ -27,30 +27,41 @@ SIMULATED_WORLD = "tests/simulation/world"
 # Who may import whom, beside itself.
 MAY_IMPORT = {"dfs": (), "master": ("dfs",), "chunkserver": ("dfs",), "fuse": ("dfs",)}
 # The packages of dfs that stand on its core, and those of them that each may import beside itself.
-_COMMON = ("client", "files", "crypt", "gateway.common")
-_BESIDE_WEB = ("gateway.workers", "gateway.search", "gateway.people")
-_GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web", *_BESIDE_WEB, "audit")
+_COMMON = ("client", "files", "remote.crypt", "gateway.common")
+_BESIDE_WEB = ("gateway.workers", "gateway.search", "gateway.identity")
+_GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web", *_BESIDE_WEB, "files.audit")
 LAYERS = {
     "client": (),
     "files": ("client",),
     "admin": ("client",),
     "mirror": ("client",),
-    "audit": ("client", "files"),
-    "_rewind": ("client", "files", "audit", "crypt"),
+    "files.audit": ("client", "files"),
+    "files.rewind": ("client", "files", "files.audit", "remote.crypt"),
     "gateway.workers": (),
-    "gateway.common": (*_COMMON, "audit"),
+    "gateway.common": (*_COMMON, "files.audit"),
     "gateway.accounts": (*_COMMON, "admin"),
-    "gateway.s3": (*_COMMON, "admin", "audit", "gateway.accounts"),
+    "gateway.s3": (*_COMMON, "admin", "files.audit", "gateway.accounts"),
     "gateway.search": (*_COMMON, "gateway.workers"),
-    "gateway.people": (*_COMMON, "audit", "gateway.accounts", "gateway.s3", "_rewind"),
-    "gateway.web": (*_COMMON, *_BESIDE_WEB, "admin", "audit", "gateway.accounts", "_rewind"),
-    "moves": (*_COMMON, *_GATEWAYS, "admin"),
-    "rest": (),
-    "crypt": ("rest",),
-    "drive": ("rest", "crypt"),
+    "gateway.identity": (*_COMMON, "files.audit", "gateway.accounts", "gateway.s3", "files.rewind"),
+    "gateway.web": (
+        *_COMMON,
+        *_BESIDE_WEB,
+        "admin",
+        "files.audit",
+        "gateway.accounts",
+        "files.rewind",
+    ),
+    "volume_moves": (*_COMMON, *_GATEWAYS, "admin"),
+    "remote.rest": (),
+    "remote.crypt": ("remote.rest",),
+    "remote.drive": ("remote.rest", "remote.crypt"),
     "library": (
-        *("client", "files", "rest", "crypt"),
-        *("gateway.s3", "local", "drive"),  # S3's records, a default path, the sync client's logins
+        *("client", "files", "remote.rest", "remote.crypt"),
+        *(
+            "gateway.s3",
+            "local",
+            "remote.drive",
+        ),  # S3's records, a default path, the sync client's logins
         *("gateway.search", "gateway.common", "gateway.accounts"),  # searches, and owners' names
     ),
     **dict.fromkeys(("aio", "fsspec"), ("library",)),
@@ -63,20 +74,20 @@ LAYERS = {
             "library",
             "cli",
             "local",
-            "drive",
-            "rest",
+            "remote.drive",
+            "remote.rest",
             "mirror",
-            "moves",
-            "_rewind",
+            "volume_moves",
+            "files.rewind",
         ),
     ),
 }
 # The parts of master, from the bottom up. Each may import only those that stand before it.
 MASTER_LAYERS = (
-    *("tables", "store", "connections", "refusals", "meter"),
+    *("tables", "store", "callbacks", "refusals", "meter"),
     *("state", "scanning", "raft", "backup", "store_rewriting"),
     *("shared", "periodic", "own_client"),
-    *("chunks", "_health", "leases", "clients", "locks", "history", "packs"),
+    *("chunks", "health", "leases", "clients", "locks", "history", "packs"),
     *("usage", "access", "credentials", "search", "shards", "mirror", "erasure", "check"),
     *("gateway_keys", "timekeeping", "upgrade", "operators"),
     *("leadership", "metrics", "server", "command"),
@@ -159,10 +170,13 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/library/blocking.py", "concurrent.futures"): "waits in the thread of its caller",
     ("dfs/library/web_handles.py", "tempfile"): "the local copy of a file, on any system",
     ("dfs/library/encrypted", "os.urandom"): "nonces, on any system",
-    ("dfs/crypt/keyring.py", ""): "the user's own keys, on any system",
-    ("dfs/rest/", ""): "runs on systems where dfs/runtime does not",
-    ("dfs/drive/real/", ""): "the seams of the sync client, which runs where dfs/runtime does not",
-    ("dfs/drive/desktop/", ""): "the user's desktop, which is not simulated",
+    ("dfs/remote/crypt/keyring.py", ""): "the user's own keys, on any system",
+    ("dfs/remote/rest/", ""): "runs on systems where dfs/runtime does not",
+    (
+        "dfs/remote/drive/real/",
+        "",
+    ): "the seams of the sync client, which runs where dfs/runtime does not",
+    ("dfs/remote/drive/desktop/", ""): "the user's desktop, which is not simulated",
     ("dfs/fsspec.py", ""): "the threads and local files of a blocking caller",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",
@@ -170,38 +184,44 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("chunkserver/command.py", "sys.exit"): "the process's exit code",
     ("fuse/resuming/", ""): "a mount's state on the local disk, and its connection to the kernel",
     ("fuse/csi/", ""): "gRPC's threads, mount(2), descriptors and the processes of mounts",
-    ("fuse/_coherence/guard.py", ""): "a process that aborts the kernel's connection",
-    ("fuse/_coherence/guard_program.py", ""): "that process, which has no runtime",
-    ("fuse/_coherence/inodes.py", ""): "opens files of the mount through the kernel",
+    ("fuse/coherence/guard.py", ""): "a process that aborts the kernel's connection",
+    ("fuse/coherence/guard_program.py", ""): "that process, which has no runtime",
+    ("fuse/coherence/inodes.py", ""): "opens files of the mount through the kernel",
     (
-        "fuse/_coherence/threads.py",
+        "fuse/coherence/threads.py",
         "",
     ): "the state of its threads, in /proc",
-    ("fuse/supervisor.py", ""): "replaces the mount's own process: fork, signals, rests",
+    ("fuse/lifecycle/supervisor.py", ""): "replaces the mount's own process: fork, signals, rests",
     ("fuse/command.py", ""): "makes the mount's own process: fork, log file, exit code",
     ("fuse/unmounting.py", ""): "waits for the mount's process: signals, umount(8), exit code",
-    ("fuse/systemd.py", ""): "the machine's service manager and its programs",
+    ("fuse/lifecycle/systemd.py", ""): "the machine's service manager and its programs",
     (
         "dfs/daemon/process.py",
         "os.statvfs",
     ): "whether a unit's sandbox has made a directory read-only",
-    ("fuse/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
+    ("fuse/lifecycle/mounting.py", "os.listdir"): "looks at the mountpoint and at /proc/self/fd",
     ("dfs/daemon/mountinfo.py", "builtins.open"): "the kernel's mount table",
     (
         "dfs/gateway/web/assets.py",
         "pathlib.Path.read_bytes",
     ): "the package's own files, read once like code",
-    ("fuse/kernel_leases.py", ""): "reads /proc/locks, and opens files of the mount",
-    ("fuse/request_timeouts.py", ""): "the kernel's settings, in /proc",
-    ("fuse/mountpoints.py", ""): "the kernel's files in /sys, fusermount",
-    ("fuse/set_id_credentials.py", "pathlib.Path.read_bytes"): "what a caller may do, in /proc",
+    ("fuse/coherence/kernel_leases.py", ""): "reads /proc/locks, and opens files of the mount",
+    ("fuse/lifecycle/request_timeouts.py", ""): "the kernel's settings, in /proc",
+    ("fuse/lifecycle/mountpoints.py", ""): "the kernel's files in /sys, fusermount",
     (
-        "fuse/killed_callers.py",
+        "fuse/callers/set_id_credentials.py",
+        "pathlib.Path.read_bytes",
+    ): "what a caller may do, in /proc",
+    (
+        "fuse/callers/killed_callers.py",
         "pathlib.Path.read_text",
     ): "what the kernel says of a program, in /proc",
-    ("fuse/processes.py", "pathlib.Path.read_text"): "what the kernel says of a program, in /proc",
-    ("fuse/processes.py", "os.listdir"): "the processes of this machine, in /proc",
-    ("dfs/rpc/codec.py", "registry"): "message classes register themselves when defined",
+    (
+        "fuse/callers/processes.py",
+        "pathlib.Path.read_text",
+    ): "what the kernel says of a program, in /proc",
+    ("fuse/callers/processes.py", "os.listdir"): "the processes of this machine, in /proc",
+    ("dfs/net/rpc/codec.py", "registry"): "message classes register themselves when defined",
     ("master/access/fields.py", "registry"): "its table is filled while the module is imported",
 }
 
@@ -338,7 +358,8 @@ def import_layers(module: Module) -> Iterator[Violation]:
 
 @cache
 def _layer(name: str) -> str:
-    return next((layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}.")), "")
+    found = (layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}."))
+    return max(found, key=len, default="")
 
 
 def master_layers(module: Module) -> Iterator[Violation]:

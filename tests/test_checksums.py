@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from dfs.chunk.checksums import checksum, pack_checksums, piece_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, block_pieces
+from dfs.rules.chunk.checksums import checksum, pack_checksums, piece_checksums, verify
 
 DATA = random.Random(1).randbytes(4 * BLOCK_BYTES)
 

@@ -23,11 +23,11 @@ def test_a_warning_of_our_own_is_unexpected() -> None:
 
 
 def test_a_declared_warning_is_expected() -> None:
-    assert unexpected([record("dfs.rpc", logging.ERROR, "wrong key")], ["wrong k.y"]) == []
+    assert unexpected([record("dfs.net.rpc", logging.ERROR, "wrong key")], ["wrong k.y"]) == []
 
 
 def test_notices_and_strangers_are_left_alone() -> None:
-    records = [record("dfs.rpc", logging.INFO, "connected"), record("trio", logging.ERROR, "x")]
+    records = [record("dfs.net.rpc", logging.INFO, "connected"), record("trio", logging.ERROR, "x")]
     assert unexpected(records, []) == []
 
 

@@ -6,7 +6,7 @@ import ast
 import re
 
 from dfs import config
-from dfs.files._records.catalogue import KINDS
+from dfs.files.records.catalogue import KINDS
 from master.store import RAFT_TABLES
 from master.tables import STATE_TABLES
 from tests.house import ROOT

@@ -235,7 +235,7 @@ def test_the_list_of_modules_that_tell_shards_apart_only_shrinks() -> None:
 
 
 def test_no_gateway_takes_the_state_of_shard_0_for_that_of_all() -> None:
-    """They use dfs/client/_services.py, and not a client's `shared`."""
+    """They use dfs/client/services.py, and not a client's `shared`."""
     paths = (ROOT / "dfs/gateway").rglob("*.py")
     assert [path for path in paths if re.search(r"[\w)]\.shared\b", path.read_text())] == []
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import Metric
 
-from dfs.metrics.families import counter, gauge, histogram
-from dfs.metrics.instruments import BOUNDS_S, CountsByName, Timings, TimingsByName
+from dfs.daemon.metrics.families import counter, gauge, histogram
+from dfs.daemon.metrics.instruments import BOUNDS_S, CountsByName, Timings, TimingsByName
 from tests.metrics.scraping import Scrape
 
 

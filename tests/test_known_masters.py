@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfs.config import Client
 from dfs.daemon.reloading import take_over
-from dfs.rpc.master_addresses import KnownMasters
+from dfs.net.rpc.master_addresses import KnownMasters
 
 
 def test_what_was_told_and_the_configured_are_asked_in_turn() -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from dfs.config import Log
 from dfs.daemon.logs import LogHandler, formatter
-from dfs.runtime.real import _own_log
+from dfs.runtime.real import own_log
 from tests.conftest import ExpectedLogs
 
 LIMITS = Log(similar_lines=3, similar_interval_s=60.0, max_kinds=4)
@@ -259,9 +259,9 @@ def test_only_a_log_whose_path_dfs_has_chosen_is_rotated_when_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_own: bool
 ) -> None:
     monkeypatch.setattr(os, "environ", dict(os.environ))
-    monkeypatch.setattr(_own_log, "FULL_BYTES", 8)
+    monkeypatch.setattr(own_log, "FULL_BYTES", 8)
     path = tmp_path / "a.log"
-    _own_log.mark(str(path if is_own else tmp_path / "another.log"))
+    own_log.mark(str(path if is_own else tmp_path / "another.log"))
     with path.open("a") as stream:
         log = Written()
         log.handler = LogHandler(stream, LIMITS)

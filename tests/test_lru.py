@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.lru import LruCache
+from dfs.caches.lru import LruCache
 
 
 def keys(cache):

@@ -8,7 +8,7 @@ import click
 import pytest
 
 from dfs.cli import main
-from dfs.gateway.s3.store import _upkeep
+from dfs.gateway.s3.store import upkeep
 from tests.house import ROOT
 
 DOC = (ROOT / "docs/operate/operations.md").read_text()
@@ -33,7 +33,7 @@ def test_the_commands_and_options_it_names_exist(group: str, page: str) -> None:
 
 
 def test_it_explains_every_finding_and_no_other() -> None:
-    made = set(re.findall(r'"([A-Z]{2,}(?:_[A-Z]+)*)"', HEALTH)) | set(_upkeep.NOTES)
+    made = set(re.findall(r'"([A-Z]{2,}(?:_[A-Z]+)*)"', HEALTH)) | set(upkeep.NOTES)
     rows = [line.split("|") for line in MONITORING.splitlines() if line.startswith("| `")]
     explained = {code for row in rows for code in re.findall(r"`([A-Z_]+)`", row[1])}
     assert explained == made

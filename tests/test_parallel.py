@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dfs._parallel import for_each
 from dfs.errors import Code, Failure
+from dfs.tasks.parallel import for_each
 
 
 @pytest.mark.parametrize("kind", [list, iter])

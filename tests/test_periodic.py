@@ -9,12 +9,12 @@ import pytest
 import trio
 from prometheus_client import generate_latest
 
-from dfs import backoff
+from dfs.daemon.metrics.jobs import JobMetrics
 from dfs.errors import Code, Failure
 from dfs.gateway.common.mirror import unless_mirror
 from dfs.gateway.web.process import jobs_of
-from dfs.metrics.jobs import JobMetrics
-from dfs.periodic import Periodic
+from dfs.tasks import backoff
+from dfs.tasks.periodic import Periodic
 from master.periodic import LeaderJob
 from tests.gateway.web.site import ANN, on_site
 from tests.simulation.world import World
@@ -52,7 +52,7 @@ def test_the_delay_doubles_up_to_its_limit():
 
 def test_a_problem_is_retried_ever_later_and_warned_of_once_it_lasts(caplog, expected_logs):
     expected_logs("the job tidying has failed, and is tried again: no leader")
-    caplog.set_level(logging.INFO, "dfs.periodic")
+    caplog.set_level(logging.INFO, "dfs.tasks.periodic")
     pauses = pauses_of(Periodic, [*[AWAY] * 8, None, "wake", AWAY, None])
     assert pauses == [1, 2, 4, 8, 16, 30, 30, 30, 30, 0, 1]
     assert [record.levelname for record in caplog.records] == ["INFO", "WARNING", "INFO"]

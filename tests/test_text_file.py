@@ -10,8 +10,8 @@ import pytest
 from dfs import config
 from dfs.config import text_file
 from dfs.errors import Failure
-from dfs.http.tls import Certificate
 from dfs.library.location import Location, locate
+from dfs.net.http.tls import Certificate
 from tests.support.certificates import make_certificate
 
 

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from dfs.config import _times
+from dfs.config import times
 
 BERLIN = ZoneInfo("Europe/Berlin")
 NOW = "2027-01-06 15:20:30"  # a Wednesday
@@ -19,8 +19,8 @@ def ns_of(wall: str, zone=BERLIN) -> int:
 
 
 def understood(text: str, now: str = NOW, **how) -> str:
-    found = _times.read(text, now_ns=ns_of(now), zone=BERLIN, **how)
-    return _times.shown(found.start_ns, BERLIN).removesuffix(" CET")
+    found = times.read(text, now_ns=ns_of(now), zone=BERLIN, **how)
+    return times.shown(found.start_ns, BERLIN).removesuffix(" CET")
 
 
 @pytest.mark.parametrize(
@@ -109,8 +109,8 @@ def test_it_is_right_on_every_day_of_a_year(zone, is_local, monkeypatch):
         time.tzset()
         for day in (datetime(2027, 1, 1, 9) + timedelta(days=days) for days in range(365)):
             now_ns, evening = ns_of(str(day), own), day - timedelta(hours=15)
-            for text in ("18:00", "yesterday 6pm", _times.shown(ns_of(str(evening), own), given)):
-                found = _times.read(text, now_ns=now_ns, zone=given)
+            for text in ("18:00", "yesterday 6pm", times.shown(ns_of(str(evening), own), given)):
+                found = times.read(text, now_ns=now_ns, zone=given)
                 assert found.start_ns == ns_of(str(evening), own), (day, text)
     time.tzset()
 
@@ -130,5 +130,5 @@ def test_a_time_without_seconds_covers_its_minute():
         "2h": 0,
         "14:00:00.5": 0,
     }.items():
-        found = _times.read(text, now_ns=ns_of(NOW), zone=BERLIN)
+        found = times.read(text, now_ns=ns_of(NOW), zone=BERLIN)
         assert round((found.last_ns - found.start_ns) / 1e9) == span_s, text

@@ -6,8 +6,8 @@
 - `replica` changes a replica in an order that survives a stop at any moment: first its `headers`
   announce the change, then its `blocks` and their checksums (`block_table`) are written. `format`
   describes the file.
-- `_disk_scans` reads the disks at the start, from their `_header_index`, which `_indexing` updates.
-- `_disk_choice` places new replicas. `_group_commit` and `_read_order` save seeks.
+- `disk_scans` reads the disks at the start, from their `header_index`, which `indexing` updates.
+- `disk_choice` places new replicas. `group_commit` and `read_order` save seeks.
 - `damage` tracks blocks that do not match their checksums, and the reports to the leader.
 - `quarantine` keeps files and blocks that cannot be used. `monitor` watches the disks.
 - `moving` and `incoming` move replicas between disks. `background_sync` syncs ahead of large

@@ -49,7 +49,7 @@ class BlockTable:
         self._file.pwrite([entries], TABLE_OFFSET + at)
 
     def packed(self, first: int, stop: int, length_bytes: int) -> bytes:
-        """The checksums of blocks first to stop - 1, packed as in `dfs.chunk.checksums`."""
+        """The checksums of blocks first to stop - 1, packed as in `dfs.rules.chunk.checksums`."""
         packed = self.raw(first, stop)
         if _NO_ENTRY not in packed:
             return packed

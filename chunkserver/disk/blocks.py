@@ -18,9 +18,9 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.format import DATA_OFFSET, ENTRY_BYTES
-from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.rules.chunk.checksums import checksum
 from dfs.runtime import Buffer, File
 
 log = logging.getLogger(__name__)

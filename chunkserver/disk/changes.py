@@ -16,7 +16,7 @@ from dfs.layout import BLOCK_BYTES
 
 
 class Part(NamedTuple):
-    """Data for one range of a chunk. `checksums` are packed as in `dfs.chunk.checksums`."""
+    """Data for one range of a chunk. `checksums` are packed as in `dfs.rules.chunk.checksums`."""
 
     offset: int
     data: memoryview

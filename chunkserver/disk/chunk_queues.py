@@ -54,7 +54,7 @@ class ChunkQueues:
 
     def __init__(self) -> None:
         self._queues: dict[int, deque[Turn]] = {}
-        # Stops the threads that read a replica without its turn (`chunkserver._lanes`). Whoever
+        # Stops the threads that read a replica without its turn (`chunkserver.lanes`). Whoever
         # changes or closes a replica without `enter` calls it first.
         self.on_work: Callable[[int], None] = lambda _handle: None
 

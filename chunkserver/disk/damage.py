@@ -25,8 +25,8 @@ from dataclasses import dataclass
 import trio
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps
 from dfs.messages.cluster import DiskReport, Suspicion
+from dfs.rules.chunk import bitmaps
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -4,10 +4,10 @@
     DIR/lock                   held by the running process; its content has no meaning (`probe`)
     DIR/replicas/H/HANDLE      one file per replica, see `format`; HANDLE is 16 hex digits, H the
                                handle shifted right by 12 bits in hex: 4096 consecutive chunks share
-                               a directory, which goes when it is empty (`_subdirectories`)
+                               a directory, which goes when it is empty (`subdirectories`)
     DIR/arriving/HANDLE        replicas that are being moved here (`incoming`), or created with
-                               their data (`_group_commit`)
-    DIR/arriving/0             the headers of the replicas at rest, see `_header_index`
+                               their data (`group_commit`)
+    DIR/arriving/0             the headers of the replicas at rest, see `header_index`
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
     DIR/damaged                blocks that are known to be damaged; see `scrub.damage_file`
@@ -21,7 +21,7 @@
 identity.json: {"magic": "dfs chunkserver data directory", "format": 1, "cluster": NAME,
 "server": ID, "directory": 32 hex digits}.
 
-If a disk answers a change with an I/O error (`dfs.runtime._disk_errors`), it becomes read-only and
+If a disk answers a change with an I/O error (`dfs.runtime.disk_errors`), it becomes read-only and
 unhealthy until the server restarts: after a failed sync nobody knows what the page cache still
 holds. A block that the disk cannot read is a damaged block. The disk counts as failed only after
 `read_errors_max` of them. A shortage, as of descriptors, counts against neither disk nor replica.
@@ -52,23 +52,25 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
-from chunkserver.disk._header_index import HeaderIndex
-from chunkserver.disk._health import DiskHealth
-from chunkserver.disk._subdirectories import Subdirectories
 from chunkserver.disk.encryption import Keys, no_keys, replica_key
 from chunkserver.disk.format import DATA_OFFSET, Header
+from chunkserver.disk.header_index import HeaderIndex
 from chunkserver.disk.headers import headers_after_stop
+from chunkserver.disk.health import DiskHealth
 from chunkserver.disk.io_threads import Lane
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.replica import Replica
+from chunkserver.disk.subdirectories import Subdirectories
 from chunkserver.disk.usage import Usage
-from dfs.chunk.handles import BODY, is_of_pack
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure, unknown_format
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState, Emptying
+from dfs.migrate.directories import explained
+from dfs.rules.chunk.handles import BODY, is_of_pack
 from dfs.runtime import DiskSpace, Env, File
-from dfs.runtime._disk_errors import (
+from dfs.runtime.disk import UNKNOWN, Encryption
+from dfs.runtime.disk_errors import (
     INODES_REMEDY,
     NO_INODES,
     Cause,
@@ -76,8 +78,6 @@ from dfs.runtime._disk_errors import (
     is_shortage,
     is_unreadable,
 )
-from dfs.runtime.disk import UNKNOWN, Encryption
-from dfs.upgrade.directories import explained
 
 log = logging.getLogger(__name__)
 
@@ -297,7 +297,7 @@ class DataDir:
         raise Failure(Code.DISK, f"{text}; if it is lost, {remedy}")
 
     def note_scan(self, *, hangs: bool) -> None:
-        """The server goes on without this disk, or its scan is over (`_disk_scans`)."""
+        """The server goes on without this disk, or its scan is over (`disk_scans`)."""
         if self.problem in ("", _SCAN_HANGS):
             self.problem = _SCAN_HANGS if hangs else ""
 

@@ -24,7 +24,7 @@ import struct
 from typing import NamedTuple
 
 from chunkserver.disk import sectors
-from dfs.chunk.checksums import checksum
+from dfs.rules.chunk.checksums import checksum
 from dfs.runtime import File
 
 MAGIC, FORMAT_VERSION = b"dfsended", 1

@@ -1,11 +1,11 @@
-"""The keys of encrypted replicas. `dfs.chunk.encrypted_file` has the cipher and the layout.
+"""The keys of encrypted replicas. `dfs.rules.chunk.encrypted_file` has the cipher and the layout.
 
 A replica's own key is the HMAC-SHA512 of "dfs replica" and its handle (8 bytes, big-endian), with
 the key of the storage class that its header names. The checksum table is encrypted like the data,
 since the checksum of a short file would give it away.
 
 No key is kept here. Each read and write asks for it, so a key that is withdrawn stops all use at
-once. Errors: Failure DISK without the key (`dfs.chunk.key_errors`).
+once. Errors: Failure DISK without the key (`dfs.rules.chunk.key_errors`).
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from collections.abc import Callable
 from functools import partial
 
 from chunkserver.disk.format import Header
-from dfs.chunk.encrypted_file import EncryptedFile
-from dfs.chunk.key_errors import of_replica
 from dfs.errors import Code, Failure
+from dfs.rules.chunk.encrypted_file import EncryptedFile
+from dfs.rules.chunk.key_errors import of_replica
 from dfs.runtime import File
 
 Keys = Callable[[bytes], bytes]  # returns the key with a digest, or raises Failure

@@ -15,10 +15,10 @@ import trio
 
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.replica import Replica
-from dfs.chunk.key_errors import key_problem
 from dfs.errors import Failure
 from dfs.messages.chunks import ReplicaState
-from dfs.rpc.calls import copy_of
+from dfs.net.rpc.calls import copy_of
+from dfs.rules.chunk.key_errors import key_problem
 
 T = TypeVar("T")
 

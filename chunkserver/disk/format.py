@@ -51,11 +51,11 @@ import struct
 
 from msgspec import Struct
 
-from dfs.chunk.checksums import checksum
-from dfs.chunk.encrypted_file import PADDING_BYTES
-from dfs.chunk.segments import KEY_DIGEST_BYTES
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.chunk.encrypted_file import PADDING_BYTES
+from dfs.rules.chunk.segments import KEY_DIGEST_BYTES
 
 MAGIC = b"dfsreplc"
 FORMAT_VERSION = 1

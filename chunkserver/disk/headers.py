@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
-from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.format import DATA_OFFSET, Header
+from chunkserver.disk.header_index import HeaderIndex
 from dfs.errors import unknown_format
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.runtime import File

@@ -14,7 +14,7 @@ So a starting server finds one of these cases (`take_in`):
 Never are there two files in DIR/replicas, of which a later stop could make the wrong one look
 better.
 
-`_group_commit` and `_header_index` keep files in the same directory. All functions block.
+`group_commit` and `header_index` keep files in the same directory. All functions block.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from contextlib import closing
 from functools import partial
 
 from chunkserver.disk import sectors
-from chunkserver.disk._header_index import INDEX_NAME
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET, Header, new_header
+from chunkserver.disk.header_index import INDEX_NAME
 from chunkserver.disk.replica import Replica
 from dfs.messages.chunks import ReplicaState
 from dfs.runtime import Env, File

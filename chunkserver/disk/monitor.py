@@ -8,10 +8,10 @@ on this machine shows which, so the server writes nothing there (`DataDir.is_mis
 - the disk is mounted, and the directory has its identity again.
 
 In each case the server then registers again, so that the leader decides whether the disk is an old
-copy (`chunkserver.epochs`).
+copy (`chunkserver.control.epochs`).
 
 Each working disk gets a small synced write now and then (`DataDir.probe`), so that an idle disk is
-measured, too (`_health`). The monitor also carries out the leader's verdicts. A disk that has hung
+measured, too (`health`). The monitor also carries out the leader's verdicts. A disk that has hung
 is used again once the leader no longer says so, and it has completed a probe.
 """
 
@@ -28,7 +28,7 @@ from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
-from dfs.messages._health import STUCK_S, ServerVerdict
+from dfs.messages.health import STUCK_S, ServerVerdict
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

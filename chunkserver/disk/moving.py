@@ -43,13 +43,13 @@ from chunkserver.disk.format import block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from dfs._parallel import for_each
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, runs_in
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import Emptying
 from dfs.runtime import Env
+from dfs.tasks.parallel import for_each
 
 log = logging.getLogger(__name__)
 

@@ -50,17 +50,17 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
-from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.deferred_size import DeferredSize, End
 from chunkserver.disk.encryption import Keys, contents_of, no_keys
 from chunkserver.disk.format import DATA_OFFSET, TABLE_BYTES, TABLE_OFFSET, Header
+from chunkserver.disk.header_index import HeaderIndex
 from chunkserver.disk.headers import Headers, headers_after_stop, read_headers
-from dfs.chunk.key_errors import key_problem
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
+from dfs.rules.chunk.key_errors import key_problem
 from dfs.runtime import File
 
 log = logging.getLogger(__name__)

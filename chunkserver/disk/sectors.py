@@ -1,7 +1,7 @@
 """Reads around bad sectors, and treats every failed sync as a failed disk.
 
 Reading: a disk fails a whole read if one sector is bad. The sectors around it can still be read,
-and are. A shortage, or the failure of the whole disk, is raised (`dfs.runtime._disk_errors`).
+and are. A shortage, or the failure of the whole disk, is raised (`dfs.runtime.disk_errors`).
 Syncing: after any error the disk counts as failed.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime import File
-from dfs.runtime._disk_errors import failed_sync, is_unreadable
+from dfs.runtime.disk_errors import failed_sync, is_unreadable
 
 SECTOR_BYTES = 512
 

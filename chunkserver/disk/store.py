@@ -1,6 +1,6 @@
 """All replicas of one chunkserver: the index of them, and access to their files.
 
-The index (handle -> `ReplicaEntry`) is read from the disks at the start (`_disk_scans`). The number
+The index (handle -> `ReplicaEntry`) is read from the disks at the start (`disk_scans`). The number
 of open files is limited (`open_replicas`). Every access to a replica needs its chunk's turn
 (`chunk_queues`), and runs in the lane of its disk (`run`).
 
@@ -27,28 +27,28 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk import changes
-from chunkserver.disk._disk_choice import DiskChoice
-from chunkserver.disk._disk_scans import DiskScans
-from chunkserver.disk._indexing import update_index
-from chunkserver.disk._isolation import Isolation
-from chunkserver.disk._read_order import ReadOrder
-from chunkserver.disk._replica_index import ReplicaIndex
-from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.changes import Part
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
+from chunkserver.disk.disk_choice import DiskChoice
+from chunkserver.disk.disk_scans import DiskScans
 from chunkserver.disk.entries import ReplicaEntry, together
 from chunkserver.disk.format import Header, block_bits, block_count, new_header
+from chunkserver.disk.indexing import update_index
+from chunkserver.disk.isolation import Isolation
+from chunkserver.disk.read_order import ReadOrder
 from chunkserver.disk.replica import Replica
+from chunkserver.disk.replica_index import ReplicaIndex
+from chunkserver.disk.unreadable import note_unreadable
 from chunkserver.meter import StoreMeter
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.key_errors import key_problem
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
 from dfs.messages.chunks import Clearing, ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.key_errors import key_problem
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

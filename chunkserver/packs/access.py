@@ -22,16 +22,16 @@ import xxhash
 from msgspec.structs import replace
 
 from chunkserver.packs.storage import LABEL, PackStorage
-from dfs._parallel import for_each
-from dfs.chunk import bodies, codes
-from dfs.chunk.checksums import checksum, piece_checksums
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import block_pieces
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Place, ReadBody, WriteBody
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.rules.chunk import bodies, codes
+from dfs.rules.chunk.checksums import checksum, piece_checksums
 from dfs.runtime import Buffer, Env
+from dfs.tasks.parallel import for_each
 
 log = logging.getLogger(__name__)
 

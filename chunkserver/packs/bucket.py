@@ -2,7 +2,7 @@
 
 An answer counts only if it is complete and fits its request, so a wrong server causes errors, never
 wrong bytes. Only S3's own NoSuchKey means that an object is missing. Redirects are not followed,
-and the keys come from the settings alone. `dfs.http.client` carries the requests.
+and the keys come from the settings alone. `dfs.net.http.client` carries the requests.
 
 Every error is a `Failure` of one line that names the bucket: NO_REPLICA for a missing object,
 CONFIG for what an operator has to change, and UNAVAILABLE for what may pass, after some attempts.
@@ -28,9 +28,9 @@ from dfs.errors import Code, Failure, printable
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.errors import S3Error
-from dfs.http import authorities
-from dfs.http.client import Answer, HttpClient
-from dfs.rpc.retry import Backoff, retry
+from dfs.net.http import authorities
+from dfs.net.http.client import Answer, HttpClient
+from dfs.net.rpc.retry import Backoff, retry
 from dfs.runtime import Buffer, Env
 
 T = TypeVar("T")

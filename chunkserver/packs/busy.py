@@ -11,7 +11,7 @@ import logging
 from chunkserver.packs.reader import Ask
 from dfs.errors import Failure
 from dfs.messages.packs import ReportBusy
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from dfs.lru import LruCache
+from dfs.caches.lru import LruCache
 
 T = TypeVar("T")
 

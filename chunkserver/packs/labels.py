@@ -13,9 +13,6 @@ from msgspec.structs import replace
 from chunkserver.disk.store import Store
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.storage import LABEL, PackStorage
-from dfs.chunk import item_sets
-from dfs.chunk.bodies import LABEL_BYTES, read_label
-from dfs.chunk.handles import BODY, FILES_END, is_piece
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import (
@@ -28,6 +25,9 @@ from dfs.messages.packs import (
     ReadContents,
     ReadLabels,
 )
+from dfs.rules.chunk import item_sets
+from dfs.rules.chunk.bodies import LABEL_BYTES, read_label
+from dfs.rules.chunk.handles import BODY, FILES_END, is_piece
 
 _NAME = re.compile(rf"([0-9a-f]{{16}})({re.escape(LABEL)})?")
 

@@ -17,14 +17,9 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from chunkserver.packs import _reuse
+from chunkserver.packs import reuse
 from chunkserver.packs.reader import Key, PackReader, Parts
 from chunkserver.packs.sources import Sources
-from dfs.chunk import item_sets, segments
-from dfs.chunk._framing import Framer
-from dfs.chunk.bodies import BODY_MAX_BYTES, NO_KEY, BodyBuilder
-from dfs.chunk.recipes import Part, Recipe, Shape
-from dfs.chunk.segments import Cipher, Segment
 from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import (
@@ -40,7 +35,12 @@ from dfs.messages.packs import (
     SimilarChunks,
     Trailer,
 )
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.chunk import item_sets, segments
+from dfs.rules.chunk.bodies import BODY_MAX_BYTES, NO_KEY, BodyBuilder
+from dfs.rules.chunk.framing import Framer
+from dfs.rules.chunk.recipes import Part, Recipe, Shape
+from dfs.rules.chunk.segments import Cipher, Segment
 
 JOB_BYTES = 1 << 30  # further chunks wait for the next job
 GROUP_BYTES, GROUP_CHUNKS = 16 << 20, 128
@@ -53,7 +53,7 @@ class _Cut(NamedTuple):
 
     location: ChunkLocation
     shape: Shape
-    taken: _reuse.Placed
+    taken: reuse.Placed
     segments: dict[int, Segment]  # all others, by their offset in the data
     probes: tuple[bytes, ...]
 
@@ -63,7 +63,7 @@ class _Read(NamedTuple):
 
     location: ChunkLocation
     shape: Shape
-    taken: _reuse.Placed
+    taken: reuse.Placed
     gaps: list[tuple[int, memoryview]]
 
 
@@ -144,10 +144,10 @@ class PackJob:
                 await self._store(cut, await self._older(cut, recipes, frozenset(similar.usable)))
 
     async def _read(self, chunk: ChunkLocation, shape: Shape) -> _Read:
-        taken: _reuse.Placed = {}
+        taken: reuse.Placed = {}
         if usable := self._reusable.get(chunk.handle):
-            taken = _reuse.in_best_packs(await _reuse.offered(self._reader, chunk, shape), usable)
-        gaps = _reuse.Gaps(shape, taken)
+            taken = reuse.in_best_packs(await reuse.offered(self._reader, chunk, shape), usable)
+        gaps = reuse.Gaps(shape, taken)
         data = await self._sources.data(chunk, gaps.shape)
         if taken:
             self._unread[chunk.handle] = shape.data_bytes - len(data)

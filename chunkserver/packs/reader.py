@@ -18,14 +18,14 @@ from typing import Any, NamedTuple
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.cache import Cache
 from chunkserver.packs.storage import PackStorage
-from dfs.chunk.bodies import Index
-from dfs.chunk.checksums import verify
-from dfs.chunk.recipes import Part, Recipe
-from dfs.chunk.segments import Cipher, decompress
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.packs import Body, LocatePacks, Place
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk.bodies import Index
+from dfs.rules.chunk.checksums import verify
+from dfs.rules.chunk.recipes import Part, Recipe
+from dfs.rules.chunk.segments import Cipher, decompress
 from dfs.runtime import Buffer, Env
 
 PLACE_S = 30.0  # for so long a place is used without asking again

@@ -14,11 +14,11 @@ from functools import partial
 from chunkserver.packs.access import STEP_BYTES
 from chunkserver.packs.packing import write_body
 from chunkserver.packs.reader import Parts, read_run, runs
-from dfs.chunk import bodies, item_sets
-from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import runs_in
 from dfs.messages.packs import NewBody, RebuildPiece, RewritePack, Trailer
+from dfs.rules.chunk import bodies, item_sets
+from dfs.rules.chunk.checksums import checksum
 from dfs.runtime import Buffer
 
 

@@ -16,9 +16,9 @@ import trio
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.store import Store
 from chunkserver.packs import labels, rewriting, verifying
-from chunkserver.packs._measuring import measure_items
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.busy import BusyChunks
+from chunkserver.packs.measuring import measure_items
 from chunkserver.packs.packing import PackJob
 from chunkserver.packs.reader import Ask, PackReader, Parts
 from chunkserver.packs.sources import Sources
@@ -26,11 +26,8 @@ from chunkserver.packs.storage import LABEL, PackStorage
 from chunkserver.packs.stored import StoredBodies
 from chunkserver.packs.stored_ranges import StoredReader
 from chunkserver.resync.copy import Copier
-from dfs.chunk.checksums import checksum, piece_checksums
-from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
-from dfs.messages._disk_usage import MeasureItems
 from dfs.messages.chunks import (
     ChunkData,
     DataMap,
@@ -46,6 +43,7 @@ from dfs.messages.chunks import (
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import FetchReplica, Registered
 from dfs.messages.common import Done
+from dfs.messages.disk_usage import MeasureItems
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import (
     CheckBody,
@@ -66,8 +64,10 @@ from dfs.messages.packs import (
     Verified,
     VerifyBodies,
 )
-from dfs.rpc import Handlers, Pool, Reply, Request
-from dfs.rpc.service import Handler, at_work
+from dfs.net.rpc import Handlers, Pool, Reply, Request
+from dfs.net.rpc.service import Handler, at_work
+from dfs.rules.chunk.checksums import checksum, piece_checksums
+from dfs.rules.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.runtime import Env
 
 T = TypeVar("T")

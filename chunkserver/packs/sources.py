@@ -15,16 +15,16 @@ from typing import NamedTuple
 from chunkserver.disk.format import extent, unpack_bitmap
 from chunkserver.packs.access import STEP_BYTES, together
 from chunkserver.packs.reader import PackReader
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums, verify
-from dfs.chunk.recipes import Shape
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import CheckBlocks, ReadChunk
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import DescribeReplicas, ReplicaShape
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums, verify
+from dfs.rules.chunk.recipes import Shape
 
 DESCRIBED_AT_ONCE = 64
 _EMPTY = Shape(0, 0, b"")

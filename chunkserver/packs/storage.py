@@ -3,14 +3,14 @@
 Both are files in directories of this machine, and are read again every few seconds. Masters learn
 only names, digests, and whether a bucket works.
 
-    keys_dir/NAME.key         64 hexadecimal digits, or a wrapped key (`dfs.kms.wrapped`)
+    keys_dir/NAME.key         64 hexadecimal digits, or a wrapped key (`dfs.net.kms.wrapped`)
     buckets_dir/NAME.toml     `bucket.BucketSettings`
 
 In a bucket everything of one cluster has a common prefix:
 
     CLUSTER-BORN/cluster      a marker; without it the bucket was emptied or replaced
     CLUSTER-BORN/BODY         a body, named by its number in 16 hexadecimal digits
-    CLUSTER-BORN/BODY.label   its label (`dfs.chunk.bodies`)
+    CLUSTER-BORN/BODY.label   its label (`dfs.rules.chunk.bodies`)
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from collections.abc import Callable
 from functools import partial
 
 from chunkserver.packs.bucket import Bucket, BucketSettings, parse_settings
-from dfs.chunk.segments import key_digest
 from dfs.config import Chunkserver
 from dfs.errors import KEY_MISSING, Code, Failure
-from dfs.kms.cache import KeyCache
-from dfs.kms.settings import path_in
-from dfs.kms.wrapped import WrappedKey, parse_key_file
 from dfs.messages.classes import BucketState, Storage
+from dfs.net.kms.cache import KeyCache
+from dfs.net.kms.settings import path_in
+from dfs.net.kms.wrapped import WrappedKey, parse_key_file
+from dfs.rules.chunk.segments import key_digest
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -13,19 +13,19 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from chunkserver.chain import check_version
 from chunkserver.disk.entries import TOGETHER
 from chunkserver.disk.format import block_count, pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from dfs.chunk.checksums import piece_checksums, verify
-from dfs.chunk.handles import is_of_pack
+from chunkserver.writes.chain import check_version
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.common import Done
 from dfs.messages.packs import DescribeReplicas, ReadBody, ReplicaShape, ReplicaShapes, WriteBody
-from dfs.rpc import Handlers, Reply, Request
+from dfs.net.rpc import Handlers, Reply, Request
+from dfs.rules.chunk.checksums import piece_checksums, verify
+from dfs.rules.chunk.handles import is_of_pack
 
 
 class StoredBodies:

@@ -14,14 +14,14 @@ from typing import NamedTuple
 
 from chunkserver.packs.reader import GAP_BYTES, Item, Key, PackReader, Parts, memory_bytes, runs
 from chunkserver.packs.stored import StoredBodies
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.recipes import Recipe
-from dfs.chunk.segments import Frame, frames_of
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import RangeData
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.packs import Body
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.recipes import Recipe
+from dfs.rules.chunk.segments import Frame, frames_of
 from dfs.runtime import Buffer
 
 

@@ -25,14 +25,11 @@ from functools import partial
 import xxhash
 from msgspec.structs import replace
 
-from chunkserver.packs import _reuse
+from chunkserver.packs import reuse
 from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
 from chunkserver.packs.reader import PackReader, Parts, read_run, runs
 from chunkserver.packs.sources import Sources
-from dfs.chunk import bitmaps, bodies, codes, item_sets
-from dfs.chunk.bodies import Index
-from dfs.chunk.recipes import Recipe, Shape
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import (
@@ -45,6 +42,9 @@ from dfs.messages.packs import (
     VerifyBodies,
     WrongParts,
 )
+from dfs.rules.chunk import bitmaps, bodies, codes, item_sets
+from dfs.rules.chunk.bodies import Index
+from dfs.rules.chunk.recipes import Recipe, Shape
 
 READ_BYTES = 4 * STEP_BYTES  # of a chunk, at a time
 
@@ -140,8 +140,8 @@ async def _read_all(
     blocks = bitmaps.touched(0, recipe.shape.length_bytes)
     if was is not None:
         with suppress(Failure):  # then all is read
-            taken = _reuse.taken_by(recipe, await _reuse.offered(reader, was, recipe.shape))
-            blocks &= ~recipe.shape.blocks | _reuse.Gaps(recipe.shape, taken).shape.blocks
+            taken = reuse.taken_by(recipe, await reuse.offered(reader, was, recipe.shape))
+            blocks &= ~recipe.shape.blocks | reuse.Gaps(recipe.shape, taken).shape.blocks
     for offset, length_bytes in bitmaps.pieces(blocks, READ_BYTES):
         await reader.read(recipe, offset, length_bytes, _checks_parts=True)
     return recipe

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.deferred_size import NO_END, End
-from dfs.chunk.checksums import unpack_checksums
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState, ReplicaTable
+from dfs.rules.chunk.checksums import unpack_checksums
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,13 +17,13 @@ from chunkserver.disk.store import Store
 from chunkserver.resync.compare import Table, missing, runs
 from chunkserver.resync.member import ResyncMember
 from chunkserver.resync.peers import Peers
-from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReadChunk, ReadTable, ReplicaState
 from dfs.messages.cluster import DiskState, FetchReplica
 from dfs.messages.common import Done
-from dfs.rpc import Pool, Request
+from dfs.net.rpc import Pool, Request
+from dfs.rules.chunk.checksums import verify
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

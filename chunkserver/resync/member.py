@@ -15,13 +15,12 @@ from __future__ import annotations
 import errno
 from functools import partial
 
-from chunkserver.chain import check_version
 from chunkserver.disk import format as layout
 from chunkserver.disk.deferred_size import End
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from dfs.chunk.checksums import unpack_checksums, verify
+from chunkserver.writes.chain import check_version
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import (
     ChunkData,
@@ -35,7 +34,8 @@ from dfs.messages.chunks import (
 )
 from dfs.messages.cluster import FenceFresh, ReplicaReport
 from dfs.messages.common import Done
-from dfs.rpc import Handlers, Reply, Request
+from dfs.net.rpc import Handlers, Reply, Request
+from dfs.rules.chunk.checksums import unpack_checksums, verify
 
 
 class ResyncMember:

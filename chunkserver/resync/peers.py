@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from chunkserver.chain import blame
 from chunkserver.resync.compare import Table
+from chunkserver.writes.chain import blame
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.chunks import FenceReplica, ReadTable
-from dfs.rpc import Pool, Request
-from dfs.rpc.codec import Message
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Pool, Request
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.service import at_work
 from dfs.runtime import Buffer, Clock
 
 SILENT_S = 0.5  # seconds without an answer, after which a server is asked again on a new connection

@@ -32,7 +32,6 @@ from chunkserver.resync.compare import (
 )
 from chunkserver.resync.member import ResyncMember, describe
 from chunkserver.resync.peers import Peers
-from dfs.chunk.checksums import checksum, pack_checksums, verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -45,7 +44,8 @@ from dfs.messages.chunks import (
     SettleBlocks,
 )
 from dfs.messages.cluster import SettleChunk, Settled
-from dfs.rpc import Pool, Request
+from dfs.net.rpc import Pool, Request
+from dfs.rules.chunk.checksums import checksum, pack_checksums, verify
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -13,8 +13,8 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.encryption import Keys, contents_of, no_keys
 from chunkserver.disk.format import DATA_OFFSET, ENTRY_BYTES, TABLE_BYTES, TABLE_OFFSET
-from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES
+from dfs.rules.chunk.checksums import checksum
 from dfs.runtime import File
 
 

@@ -20,8 +20,8 @@ from chunkserver.scrub.walk import Walk, verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.messages._health import STUCK_S
 from dfs.messages.chunks import CheckBlocks
+from dfs.messages.health import STUCK_S
 from dfs.messages.scrubbing import (
     ClearQuarantine,
     ControlScrub,
@@ -32,7 +32,7 @@ from dfs.messages.scrubbing import (
     ScrubAction,
     ScrubStatus,
 )
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

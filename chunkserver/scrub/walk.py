@@ -29,21 +29,21 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk import format as layout
-from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
+from chunkserver.disk.unreadable import note_unreadable
 from chunkserver.scrub import state as scrub_state
 from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.state import ScrubState
 from chunkserver.scrub.throttle import Throttle, allowed_rate
-from dfs import backoff
-from dfs.chunk.key_errors import key_problem
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.scrubbing import DiskScrub, ScrubAction, ScrubPass
+from dfs.rules.chunk.key_errors import key_problem
 from dfs.runtime import Env, File
+from dfs.tasks import backoff
 
 log = logging.getLogger(__name__)
 

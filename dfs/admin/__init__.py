@@ -1,5 +1,5 @@
-"""What operators see of a cluster, computed from the masters' answers without I/O.
+"""What the commands and the web pages for operators share: views of a cluster, and its changes.
 
-`health` judges the cluster, with `master_health` and `setup_health`; `findings` has the result
-types. `chunkservers` describes servers and disks. `formatting` formats numbers and tables.
+`health` judges the cluster, and `chunkservers` describes servers and disks. `volumes`,
+`credentials` and `shards` create and change these. `formatting` formats numbers and tables.
 """

@@ -15,7 +15,7 @@ from dfs.client import Client
 from dfs.client.shards.clients import naming_shard
 from dfs.errors import ignoring
 from dfs.messages.audit import AuditSettings, AuditStatus, GetAudit
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 
 async def is_for_all_volumes(home: Client, settings: AuditSettings) -> bool:

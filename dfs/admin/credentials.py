@@ -32,8 +32,8 @@ from dfs.messages.credentials import (
     RevokeCredential,
     Verifier,
 )
-from dfs.namespace.shard_inodes import shard_of
-from dfs.rpc import credential_proofs
+from dfs.net.rpc import credential_proofs
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime.env import Random
 
 

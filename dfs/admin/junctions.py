@@ -34,9 +34,9 @@ from dfs.messages.operations import (
 )
 from dfs.messages.trash import GetKeep, Kept, SetKeep
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace import acls
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.shard_inodes import shard_of
 
 if TYPE_CHECKING:
     from dfs.admin.operator import Operator

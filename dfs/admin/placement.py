@@ -12,14 +12,14 @@ import stat
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs.admin.shard_health import NUMBERS_WARNED
+from dfs.admin.health.shard_health import NUMBERS_WARNED
 from dfs.client.tree import naming
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetXattr
 from dfs.messages.shards import ShardStatus
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 if TYPE_CHECKING:
     from dfs.admin.operator import Operator

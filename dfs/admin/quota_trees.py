@@ -12,7 +12,7 @@ import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from dfs.client._quota_trees import pass_on
+from dfs.client.quota_trees import pass_on
 from dfs.client.shards import places
 from dfs.client.tree import naming
 from dfs.errors import Code, Failure, os_failure, quoted

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from dfs.admin.chunkservers import held_on, unit_of
 from dfs.admin.formatting import counted
 from dfs.messages.cluster import ClusterStatus
-from dfs.runtime._pools import FileSystemSizes
+from dfs.runtime.pools import FileSystemSizes
 
 
 @dataclass(frozen=True)

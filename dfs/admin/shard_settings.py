@@ -1,7 +1,7 @@
 """Gives a shard the settings of shard 0: storage classes, snapshots, roles and the audit trail.
 
 Commands write these to every shard. This is for a new shard, and for one that has missed a change.
-It can be repeated. `dfs.namespace.shared_settings` says what has to be alike.
+It can be repeated. `dfs.rules.namespace.shared_settings` says what has to be alike.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dfs.messages.credentials import (
     ListCredentials,
     RevokeCredential,
 )
-from dfs.namespace.shared_settings import class_terms
+from dfs.rules.namespace.shared_settings import class_terms
 
 
 async def copy(home: Client, other: Client) -> None:

@@ -18,8 +18,8 @@ from dfs.errors import Failure, ignoring, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, RemoveDirectory, Rename, RenameFlags
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.shard_inodes import shard_of
 
 TOKEN_BYTES = 8
 

@@ -1,6 +1,7 @@
 """Finds the busiest clients, volumes and kinds of requests, for `dfs top` and its page.
 
-Servers only count (`dfs.rpc.load`). Rates are the difference between two samples of all servers.
+Servers only count (`dfs.net.rpc.load`). Rates are the difference between two samples of all
+servers.
 """
 
 from __future__ import annotations

@@ -14,7 +14,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs._depth_first import DepthFirst
 from dfs.admin import junctions, placement, quota_trees
 from dfs.admin.formatting import counted
 from dfs.client.paging import entries_of
@@ -28,8 +27,9 @@ from dfs.messages.common import Attributes
 from dfs.messages.operations import MakeDirectory, SetAttributes
 from dfs.messages.shards import BindVolume
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus, VolumeStep
-from dfs.namespace.rights import check_volume_place
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.rights import check_volume_place
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.tasks.depth_first import DepthFirst
 
 if TYPE_CHECKING:
     from dfs.admin.operator import Operator

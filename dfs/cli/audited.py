@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs.crypt import marks
 from dfs.errors import Failure
+from dfs.remote.crypt import marks
 
 if TYPE_CHECKING:
     from dfs import config

@@ -25,7 +25,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, shown_progress
 from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.client.disk_cache import _health, writing
+from dfs.client.disk_cache import health, writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
 from dfs.client.disk_cache.updater import Updater
@@ -33,7 +33,7 @@ from dfs.client.tree import naming, require
 from dfs.errors import Code, Failure, first_failure
 from dfs.library.location import default_config
 from dfs.library.trees import Visited
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 
@@ -73,7 +73,7 @@ def status_command(target: Target, as_json: bool) -> int:
     ]
     if is_disk_full:
         rows.append(["note", "its disk has too little free space, so the cache cannot grow"])
-    if read_s > _health.SLOW_MIN_SHARE * settings.limits.cache_dir_timeout_s:
+    if read_s > health.SLOW_MIN_SHARE * settings.limits.cache_dir_timeout_s:
         text = f"its disk took {1000 * read_s:.0f} ms for a read, so clients may bypass the cache"
         rows.append(["note", text])
     fields = {
@@ -97,10 +97,10 @@ async def _examine(env: Env, directory: str) -> tuple[Header | None, bool, float
         header = CacheFile(env.disk, directory).header()
         is_disk_full = writing.spare_bytes(env.disk.space(directory)) < 0
         began = env.clock.monotonic()
-        _health.probe(env, directory)
+        health.probe(env, directory)
         return header, is_disk_full, env.clock.monotonic() - began
 
-    with env.clock.move_on_after(_health.HUNG_UPDATE_S):
+    with env.clock.move_on_after(health.HUNG_UPDATE_S):
         return await env.run_abandonable(examine)
     raise OSError(errno.EIO, "its disk hangs, so clients read from the servers; check the disk")
 

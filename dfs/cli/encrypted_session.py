@@ -11,11 +11,11 @@ from typing import TypeVar, cast
 from dfs.cli.exits import Exit
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import EncryptedSession, FileSession, PlainSession, Target
-from dfs.crypt import keyring
-from dfs.crypt.marks import SCHEME
 from dfs.errors import Code, Failure, printable
 from dfs.library import location
 from dfs.library.encrypted import EncryptedBackend
+from dfs.remote.crypt import keyring
+from dfs.remote.crypt.marks import SCHEME
 
 R = TypeVar("R")
 

@@ -127,7 +127,7 @@ PACKAGES = {
     "In the browser": "dfs.cli.operators",
 }
 # Where a module is not named like its command.
-MODULES = {"access": "_access", "class": "classes", "rewind": "_rewind"}
+MODULES = {"class": "classes"}
 # The small installation has these sections.
 EVERYWHERE = ("Files, without a mount", "On a laptop", "The shell")
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is

@@ -22,10 +22,10 @@ from typing import Any, Literal
 
 from dfs.cli.output import remark
 from dfs.cli.target import EncryptedSession, FileSession, PlainSession, WebSession
-from dfs.crypt import marks
 from dfs.daemon.mountinfo import Mounted, mount_table, source_of
 from dfs.errors import Code, Failure, printable
 from dfs.library.trees import find_or_none
+from dfs.remote.crypt import marks
 
 # What a command does with a path. "source": `DIR/.` is more than `DIR`. "target": it may not exist
 # yet. "any": nor may its parents. "setting": it is not for the root by mistake.

@@ -29,12 +29,12 @@ from dfs.cli import audited
 from dfs.cli.exits import Exit, exit_for_answers
 from dfs.cli.numbers import Seconds
 from dfs.cli.output import collecting_json, complain, emit_json, fall_short, line, remark
-from dfs.crypt import marks
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import LAST_SHARD
 from dfs.library import location
 from dfs.library.access import Access, acting_user, current_umask
 from dfs.library.location import default_config
+from dfs.remote.crypt import marks
 
 if TYPE_CHECKING:
     from dfs.library.cluster import ClusterBackend

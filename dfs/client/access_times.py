@@ -23,8 +23,8 @@ from dfs.config import ClientLimits
 from dfs.errors import Failure
 from dfs.messages.common import Attributes, Done
 from dfs.messages.metadata import ReportAccess
-from dfs.namespace.flags import NO_ATIME
-from dfs.namespace.snapshot_inodes import HISTORY
+from dfs.rules.namespace.flags import NO_ATIME
+from dfs.rules.namespace.snapshot_inodes import HISTORY
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -33,11 +33,11 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer, ClassSet
 from dfs.messages.operations import Operation, SetClass
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of, takes_back, when_restored
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import ENCRYPTED_REPLICAS
+from dfs.rules.namespace import queries
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of, takes_back, when_restored
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail

@@ -16,7 +16,7 @@ from typing import Any, TypeVar, overload
 
 from msgspec.structs import replace
 
-from dfs.client import _quota_trees, origin
+from dfs.client import origin, quota_trees
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
@@ -30,8 +30,8 @@ from dfs.client.masters.session import (
     expired,
 )
 from dfs.client.rights import ClientRights
-from dfs.client.rows._expiry import invalidate_on_expiry
 from dfs.client.rows.dependent_caches import Caches
+from dfs.client.rows.expiry import invalidate_on_expiry
 from dfs.client.rows.local_changes import Repeated
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
@@ -60,9 +60,9 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries, read_only, snapshot_inodes
-from dfs.namespace.quotas import OTHER_QUOTA
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace import queries, read_only, snapshot_inodes
+from dfs.rules.namespace.quotas import OTHER_QUOTA
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -99,7 +99,7 @@ class Client(Files):
 
     @property
     def level(self) -> int:
-        """The level of `shard` (`dfs.upgrade.levels`); 0 until its leader has answered."""
+        """The level of `shard` (`dfs.rules.levels`); 0 until its leader has answered."""
         return self.shared.sessions.level
 
     # -- shards. A `dfs.client.shards.router.Router` has several; this client has one.
@@ -464,7 +464,7 @@ class Client(Files):
         """Go on with a rename that has got EXDEV. That stands unless only the quotas differ."""
         if refusal.detail == OTHER_QUOTA:  # below its level, the leader refuses again
             try:
-                return await _quota_trees.rename(self, rename, session)
+                return await quota_trees.rename(self, rename, session)
             except Failure as failure:
                 refusal = failure
         if refusal.errno == errno.EXDEV:

@@ -23,7 +23,7 @@ from dfs.messages.snapshots import (
     ReadEntries,
     Touched,
 )
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ADDED, REMOVED, CHANGED = "added", "removed", "changed"
 PRESENT = 0  # in place of a snapshot's number

@@ -36,8 +36,8 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.layout import LAST_SHARD, ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
-from dfs.namespace.flags import JUNCTION, STAND_IN, check_not_junction
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.flags import JUNCTION, STAND_IN, check_not_junction
+from dfs.rules.namespace.shard_inodes import shard_of
 
 if TYPE_CHECKING:
     from dfs.client import Client

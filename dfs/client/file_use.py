@@ -17,7 +17,7 @@ from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.messages.classes import USED_MAX, ReportUse
 from dfs.messages.common import Done
-from dfs.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.snapshot_inodes import is_history
 
 log = logging.getLogger(__name__)
 

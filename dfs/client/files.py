@@ -34,14 +34,14 @@ from dfs.client.prefetch.prefetcher import Prefetcher
 from dfs.client.replay.journal import Change, Journal, Versions
 from dfs.client.shared import Shared
 from dfs.errors import SAVED_ASIDE, Code, Failure
-from dfs.messages._rewind import FindWriters, Writers
 from dfs.messages.common import Attributes, Credentials
+from dfs.messages.rewind import FindWriters, Writers
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
-from dfs.namespace import rights as namespace_rights
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.namespace.tables import Readable
-from dfs.rpc import Endpoint, Request
+from dfs.net.rpc import Endpoint, Request
+from dfs.rules.namespace import queries
+from dfs.rules.namespace import rights as namespace_rights
+from dfs.rules.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.tables import Readable
 from dfs.runtime import Env
 from dfs.runtime.shielding import run_shielded
 

@@ -25,7 +25,7 @@ import trio
 
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.session import ClientSession, Mark
-from dfs.client.rows._idle_ownership import IDLE_S
+from dfs.client.rows.idle_ownership import IDLE_S
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure, os_failure
@@ -42,8 +42,8 @@ from dfs.messages.locks import (
     LocksReturned,
     RecallLocks,
 )
-from dfs.namespace.locks import EVERY_LOCK, Locks, first_conflict, with_lock, without
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace.locks import EVERY_LOCK, Locks, first_conflict, with_lock, without
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock as Turn

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from dfs.metrics.instruments import TimingsByName
+from dfs.daemon.metrics.instruments import TimingsByName
 
 
 @dataclass(slots=True)

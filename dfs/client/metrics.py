@@ -9,7 +9,7 @@ from prometheus_client.core import Metric
 from dfs.client.client import Client
 from dfs.client.disk_cache.updater import CacheMeter
 from dfs.client.shared import Shared
-from dfs.metrics.families import counter, gauge, histogram
+from dfs.daemon.metrics.families import counter, gauge, histogram
 
 # An election may take as long (C6) without the client counting as unready.
 UNREADY_AFTER_S = 3.0

@@ -15,7 +15,7 @@ from dfs.client.shards.credential_shard import for_credential
 from dfs.config.key_file import Keyring, credential_volume
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
-from dfs.rpc import Endpoint, Identity
+from dfs.net.rpc import Endpoint, Identity
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -1,7 +1,7 @@
 """For whom a gateway works just now, while the audit trail is on.
 
 A gateway acts as root or as a share's maker, too. So the `Origin` of the running task is added to
-its operations. It also collects the request's events, which `dfs.audit.events` sends.
+its operations. It also collects the request's events, which `dfs.files.audit.events` sends.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from dfs.messages.audit import DEVICE_MARK, LINK_MARK, NOBODY
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 M = TypeVar("M", bound=Message)
 NOTED_MAX = 10_000  # events of one request

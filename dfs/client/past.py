@@ -3,7 +3,7 @@
 A snapshot keeps the permissions of its time, so that a restore brings them back. They are one
 condition, and `as_now` adds the other. Every way into a snapshot passes each file and directory on
 its path through it. An inode that still has its name is judged by its present row. Any other is
-judged by the leader, with the check that also serves the trash (`master.history._private`). So what
+judged by the leader, with the check that also serves the trash (`master.history.private`). So what
 lies in a directory relies on the check of the way to it, which even its owner has to pass.
 
 The present is read under ordinary leases, so a `chmod` counts as soon as it has returned.
@@ -23,10 +23,10 @@ from dfs.errors import Failure, ignoring
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.names import GetNames, Names
 from dfs.messages.trash import Judged, JudgePast
-from dfs.namespace import rights
-from dfs.namespace.permissions import EXECUTE, READ, may, still_allows
-from dfs.namespace.snapshot_inodes import in_slot, is_history, is_listing, present_of, slot_of
-from dfs.upgrade.levels import CLOSED_PAST
+from dfs.rules.levels import CLOSED_PAST
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.permissions import EXECUTE, READ, may, still_allows
+from dfs.rules.namespace.snapshot_inodes import in_slot, is_history, is_listing, present_of, slot_of
 
 if TYPE_CHECKING:
     from dfs.client import Client

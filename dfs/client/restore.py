@@ -31,8 +31,8 @@ from dfs.messages.trash import (
     StepTaken,
     Why,
 )
-from dfs.namespace.quotas import PROMISED
-from dfs.namespace.refusals import refusal
+from dfs.rules.namespace.quotas import PROMISED
+from dfs.rules.namespace.refusals import refusal
 
 if TYPE_CHECKING:
     from dfs.client import Client

@@ -15,10 +15,10 @@ from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.operations import Operation
-from dfs.namespace import flags, rights
-from dfs.namespace.records import Inode
-from dfs.namespace.refusals import refusal
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace import flags, rights
+from dfs.rules.namespace.records import Inode
+from dfs.rules.namespace.refusals import refusal
 
 M = TypeVar("M", bound=Message)
 Change = TypeVar("Change", bound=Operation)

@@ -10,20 +10,21 @@ from typing import Any, Protocol, TypeVar
 import trio
 
 from dfs import config as configuration
+from dfs.caches.lru import LruCache
 from dfs.client.access_times import AccessTimes
-from dfs.client.chunks._hedging import Hedger
-from dfs.client.chunks._unreached import Unreached
+from dfs.client.chunks.hedging import Hedger
 from dfs.client.chunks.local_reads import LocalReplicas
 from dfs.client.chunks.packet import Grid
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.stalls import Stalls
+from dfs.client.chunks.unreached import Unreached
 from dfs.client.chunks.write_batches import WriteBatches
 from dfs.client.disk_cache.cache import DiskCache
 from dfs.client.disk_cache.validation import TableFetcher
-from dfs.client.file._late_sizes import LateSizes
 from dfs.client.file.budget import ByteBudget
 from dfs.client.file.credit import WriteCredit
+from dfs.client.file.late_sizes import LateSizes
 from dfs.client.file.read_cache import ReadCache
 from dfs.client.file.sizes import SizeAnnouncer
 from dfs.client.masters.leader import Leader
@@ -39,12 +40,11 @@ from dfs.client.rows.quotas import QuotaReservations
 from dfs.client.rows.reader import RowReader
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
-from dfs.lru import LruCache
 from dfs.messages.metadata import Replica
 from dfs.messages.operations import Operation
-from dfs.rpc import Endpoint, Pool
-from dfs.rpc.buffers import BufferPool
-from dfs.rpc.retry import Backoff, retry
+from dfs.net.rpc import Endpoint, Pool
+from dfs.net.rpc.buffers import BufferPool
+from dfs.net.rpc.retry import Backoff, retry
 from dfs.runtime import Env
 
 T = TypeVar("T")

@@ -16,8 +16,8 @@ from dfs.client.paging import entries_of
 from dfs.errors import ignoring, os_failure
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Attributes
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.queries import DOTDOT_COOKIE
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.queries import DOTDOT_COOKIE
 
 if TYPE_CHECKING:
     from dfs.client.client import Client

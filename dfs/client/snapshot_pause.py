@@ -21,7 +21,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import Registered
 from dfs.messages.snapshots import HandOver, Resume
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 
 
 class Pause:

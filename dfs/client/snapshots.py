@@ -31,7 +31,7 @@ from dfs.messages.snapshots import (
     Snapshot,
     Snapshots,
 )
-from dfs.namespace.shared_settings import name_at, schedule_terms
+from dfs.rules.namespace.shared_settings import name_at, schedule_terms
 
 
 async def create(

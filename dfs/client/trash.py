@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dfs.client._restoring import note_origin
 from dfs.client.paging import Pages
-from dfs.client.shards import _trash_days
+from dfs.client.restoring import note_origin
+from dfs.client.shards import trash_days
 from dfs.client.tree import Place, Tree, join, naming, require
 from dfs.errors import Failure, ignoring, os_failure, quoted
 from dfs.messages.common import Attributes, Credentials
@@ -34,7 +34,7 @@ from dfs.messages.trash import (
     LostName,
     LostNames,
 )
-from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -206,7 +206,7 @@ class TrashCan:
         directory = (await self._directories_at(path))[0].inode
         with naming(path):
             if days is not None:
-                await _trash_days.set_days(self._client, directory, days, self._caller)
+                await trash_days.set_days(self._client, directory, days, self._caller)
             return await self._client.cluster_call(GetKeep(directory), Kept)
 
     # -- paths, which may lead through removed directories

@@ -34,11 +34,11 @@ from dfs.errors import (
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
-from dfs.namespace.paths import base_name as base_name
-from dfs.namespace.paths import join as join
-from dfs.namespace.permissions import EXECUTE, READ, may
-from dfs.namespace.refusals import refusal, stays_mounted
-from dfs.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.paths import base_name as base_name
+from dfs.rules.namespace.paths import join as join
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.refusals import refusal, stays_mounted
+from dfs.rules.namespace.snapshot_inodes import is_history
 
 if TYPE_CHECKING:
     from dfs.client import Client

@@ -23,9 +23,9 @@ from dfs.errors import NO_SNAPSHOT, Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, may
-from dfs.namespace.snapshot_inodes import present_of
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.snapshot_inodes import present_of
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
 

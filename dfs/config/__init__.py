@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
-from dfs.config._growing import AtLeast
+from dfs.config.growing import AtLeast
 from dfs.config.key_file import KEY_MIN_BYTES as KEY_MIN_BYTES
 from dfs.config.key_file import read_keys
 from dfs.config.loader import check_address as check_address

@@ -24,7 +24,7 @@ from typing import Any
 import trio
 
 from dfs.config import Chunkserver, Client, Log, Master, load
-from dfs.daemon import _allocator, garbage, hangups, logs
+from dfs.daemon import allocator, garbage, hangups, logs
 from dfs.daemon.logs import LogHandler
 from dfs.daemon.reloading import Reloading
 from dfs.errors import Code, Failure, first_failure
@@ -151,7 +151,7 @@ def run_server(
     serve: Callable[[trio.Event], Awaitable[None]]
     serve = partial(run, env, config, task_status=sd_notify.Ready())
     if kind is Chunkserver:
-        serve = partial(_allocator.returning_memory, env, _allocator.CHUNKSERVER_BYTES, serve)
+        serve = partial(allocator.returning_memory, env, allocator.CHUNKSERVER_BYTES, serve)
     return run_process(serve, reload=partial(reloading.again, env))
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 from dfs.config import Chunkserver, Client, Master
-from dfs.config._growing import AtLeast
+from dfs.config.growing import AtLeast
 from dfs.daemon import logs
 from dfs.errors import Failure
 from dfs.runtime import Env

@@ -28,8 +28,8 @@ from dfs.layout import FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.operations import Create
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 LATELY_NS = 300 * 10**9

@@ -1,7 +1,7 @@
 """Copies files and trees inside the cluster. Large files share their chunks, so no data moves.
 
-`dfs.namespace._copies` says what a copy keeps. A file gets its name when it is whole. So does a
-tree, which its caller begins under a temporary name.
+`dfs.rules.namespace.copies` says what a copy keeps. A file gets its name when it is whole. So does
+a tree, which its caller begins under a temporary name.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from collections.abc import AsyncIterator, Sequence
 from dfs.client import OpenFile
 from dfs.client.classes import keep_home, number_in, set_class
 from dfs.errors import os_failure
-from dfs.files._metadata import apply_metadata, mode_of_duplicate, read_metadata
-from dfs.files._tree_copy import TreeCopy
 from dfs.files.content import Version
+from dfs.files.metadata import apply_metadata, mode_of_duplicate, read_metadata
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
+from dfs.files.tree_copy import TreeCopy
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink
-from dfs.namespace._copies import DUPLICATED, MOVED
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.rules.namespace.copies import DUPLICATED, MOVED
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 
 
 class Copier(TreeCopy):

@@ -1,6 +1,6 @@
 """The gateways' own data, as small JSON files that all of them see at once.
 
-They are below `/.dfs-s3`, which only root may enter. `dfs.files._records.catalogue` says which
+They are below `/.dfs-s3`, which only root may enter. `dfs.files.records.catalogue` says which
 there are. Each shard has such a folder. Documents are in that of shard 0, unless they depend on the
 files of another (S8).
 
@@ -20,17 +20,17 @@ from typing import Generic, Self, TypeVar
 
 import msgspec
 
+from dfs.caches.lru import LruCache
 from dfs.client import Client
 from dfs.client.classes import is_with_masters
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
 from dfs.files.user_files import Files, Stamp, is_errno, stamp_of
-from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.rights import insufficient
-from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.rights import insufficient
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
 
 T = TypeVar("T")

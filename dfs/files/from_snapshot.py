@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from dfs.client.classes import keep_home, number_in, protection_in
 from dfs.client.tree import require
 from dfs.errors import os_failure
-from dfs.files._emptying import empty_for_copy
 from dfs.files.content import Version
+from dfs.files.emptying import empty_for_copy
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.identities import IdentityFinder
 from dfs.files.inheritance import give_attribute
@@ -25,10 +25,10 @@ from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
-from dfs.namespace.permissions import WRITE
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import present_of
-from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.rules.namespace.permissions import WRITE
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import present_of
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 
 # Returns S3's record for a restored file: `dfs.gateway.s3.store.record.of_restored`.
 Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]

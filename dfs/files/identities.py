@@ -12,9 +12,9 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.client import Client
 from dfs.errors import ignoring
-from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 from dfs.messages.identities import (
     AssignIdentity,
@@ -24,8 +24,8 @@ from dfs.messages.identities import (
     GetIdentities,
     PassIdentity,
 )
-from dfs.namespace.saves import GAP_NS
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.saves import GAP_NS
+from dfs.rules.namespace.shard_inodes import shard_of
 
 CACHED_MAX = 20_000
 ATTEMPTS = 5  # while a file is saved again and again

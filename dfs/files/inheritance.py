@@ -14,9 +14,9 @@ from dfs.files.encrypted import RECORD
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.namespace import acls
-from dfs.namespace._copies import acl_for_another_group, for_another_group
-from dfs.namespace.permissions import WRITE, bits_lost_by_change, in_group, may
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.copies import acl_for_another_group, for_another_group
+from dfs.rules.namespace.permissions import WRITE, bits_lost_by_change, in_group, may
 
 # Not taken over: S3's record of the old bytes, capabilities (which any write removes), and the ACL
 # (copied separately).

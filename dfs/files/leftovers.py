@@ -24,8 +24,8 @@ from dfs.files.user_files import TOKEN_BYTES, Files, is_errno
 from dfs.messages.common import ROOT
 from dfs.messages.sessions import GetSessions, Sessions
 from dfs.messages.trash import SetKeep
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.queries import Listed
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.queries import Listed
 from dfs.runtime import Env
 
 HOUR_NS = 3600 * 10**9

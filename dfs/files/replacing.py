@@ -26,8 +26,8 @@ from dfs.files.inheritance import take_after
 from dfs.files.user_files import CHANGE, Files, attribute_of, stamp_of
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeLink, RemoveXattr, SetAttributes, SetXattr
-from dfs.namespace import acls
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.storage_classes import key_of
 
 ATTEMPTS = 50  # while others take or replace the name
 PRIVATE = 0o600

@@ -40,7 +40,7 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace.paths import HIDDEN
+from dfs.rules.namespace.paths import HIDDEN
 from dfs.runtime import Buffer
 
 HAS_VERSIONS = b"trusted.dfs.has-versions"

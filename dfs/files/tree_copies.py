@@ -11,18 +11,18 @@ from collections.abc import AsyncIterator
 
 from dfs.client import OpenFile
 from dfs.client.classes import keep_home, number_in, set_class
-from dfs.files._metadata import apply_metadata, read_metadata
-from dfs.files._tree_copy import TreeCopy
-from dfs.files._walk import Item, Walk
 from dfs.files.content import Version
+from dfs.files.metadata import apply_metadata, read_metadata
+from dfs.files.tree_copy import TreeCopy
 from dfs.files.user_files import Files
+from dfs.files.walk import Item, Walk
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create, MakeNode, MakeSymlink
-from dfs.namespace import acls
-from dfs.namespace._copies import PRESERVED
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.namespace.storage_classes import when_restored
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.copies import PRESERVED
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.storage_classes import when_restored
 
 AT_ONCE = 16  # files
 

@@ -17,13 +17,13 @@ import trio
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
-from dfs.files._removal import Removal, removing
-from dfs.files._walk import Item as Item
-from dfs.files._walk import Walk
+from dfs.files.removal import Removal, removing
 from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
+from dfs.files.walk import Item as Item
+from dfs.files.walk import Walk
 from dfs.messages.operations import Keep
-from dfs.namespace import flags
-from dfs.namespace.permissions import READ, sticky_forbids
+from dfs.rules.namespace import flags
+from dfs.rules.namespace.permissions import READ, sticky_forbids
 
 NAMES_MAX = 250_000  # in one tree; the trash can hold four of these
 

@@ -20,8 +20,8 @@ from dfs.client.shards.crossings import must_be_usable
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, Refusal, ignoring, os_failure
-from dfs.files._walk import bottom_up
 from dfs.files.s3_rules import S3Rules
+from dfs.files.walk import bottom_up
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -37,10 +37,10 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
-from dfs.namespace.flags import STAND_IN
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
-from dfs.namespace.queries import Listed
+from dfs.rules.namespace.flags import STAND_IN
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
+from dfs.rules.namespace.queries import Listed
 from dfs.runtime import Buffer, Env
 
 TOKEN_BYTES = 8

@@ -29,7 +29,6 @@ from typing import Any, Generic, Self, TypeVar
 
 import trio
 
-from dfs._search_query import PAGE_MAX, Condition, SearchQuery, nanoseconds_of
 from dfs.errors import Code, Failure, os_failure
 from dfs.layout import XATTR_VALUE_MAX_BYTES
 from dfs.library import trees
@@ -37,7 +36,8 @@ from dfs.library.backend import PIECE_BYTES, Backend, Feed, Handle, OpenFlags, m
 from dfs.library.connection import Connection, Loop, Work, os_error
 from dfs.library.location import locate
 from dfs.library.records import Changes, Entry, Matches, Snapshot, Stat, Version
-from dfs.namespace.paths import HIDDEN, join, parent_of
+from dfs.rules.namespace.paths import HIDDEN, join, parent_of
+from dfs.rules.search_query import PAGE_MAX, Condition, SearchQuery, nanoseconds_of
 
 T = TypeVar("T")
 C = TypeVar("C", "File", "FileSystem")

@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
-from dfs._search_query import SearchQuery
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.library.records import Change, Matches, Snapshot, Stat, Version, kind
+from dfs.rules.search_query import SearchQuery
 
 PIECE_BYTES = 1 << 20
 FileVersion = tuple[int, int]  # `inode` and `data_version`

@@ -15,7 +15,6 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from dfs import config
-from dfs._search_query import SearchQuery
 from dfs.client import snapshots
 from dfs.client.feed import Follower, positions_in
 from dfs.client.shards.router import open_router
@@ -23,9 +22,9 @@ from dfs.client.trash import TrashCan
 from dfs.client.tree import Place, Tree, naming
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import trees
-from dfs.files._removal import Removal
 from dfs.files.copying import Copier
 from dfs.files.leftovers import Leftovers
+from dfs.files.removal import Removal
 from dfs.files.s3_rules import S3Rules
 from dfs.files.user_files import Files
 from dfs.library import cluster_handles, cluster_history
@@ -46,10 +45,11 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
+from dfs.rules.search_query import SearchQuery
 from dfs.runtime.real import RealEnv
 
 if TYPE_CHECKING:
-    from dfs.library._cluster_search import ClusterSearch
+    from dfs.library.cluster_search import ClusterSearch
 
 
 @asynccontextmanager
@@ -245,7 +245,7 @@ class ClusterBackend:
 
     @cached_property
     def _search(self) -> ClusterSearch:
-        from dfs.library._cluster_search import ClusterSearch  # file commands start faster without
+        from dfs.library.cluster_search import ClusterSearch  # file commands start faster without
 
         return ClusterSearch(self._access)
 

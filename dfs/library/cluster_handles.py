@@ -13,8 +13,8 @@ from dfs.library.access import Access
 from dfs.library.backend import FileVersion, OpenFlags, must_be_regular
 from dfs.library.cluster_side import ClusterTarget, files_of, reading
 from dfs.messages.operations import Create, SetAttributes
-from dfs.namespace.flags import FIXED
-from dfs.namespace.permissions import READ, WRITE
+from dfs.rules.namespace.flags import FIXED
+from dfs.rules.namespace.permissions import READ, WRITE
 
 
 class InPlace:

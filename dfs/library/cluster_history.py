@@ -16,8 +16,8 @@ from dfs.client.tree import Tree, naming
 from dfs.client.versions import Frozen
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, from_snapshot
-from dfs.files._metadata import apply_metadata, keep_own_key, read_metadata
 from dfs.files.identities import IdentityFinder
+from dfs.files.metadata import apply_metadata, keep_own_key, read_metadata
 from dfs.files.user_files import Files
 from dfs.library import records
 from dfs.library.access import Access
@@ -26,8 +26,8 @@ from dfs.library.records import Change, Stat, Version, kind
 from dfs.library.sides import Node
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import Snapshot
-from dfs.namespace import acls, snapshot_inodes
-from dfs.namespace._copies import PRESERVED
+from dfs.rules.namespace import acls, snapshot_inodes
+from dfs.rules.namespace.copies import PRESERVED
 
 Earlier = LostPath | Frozen
 HOW: tuple[Literal["removed", "replaced", "emptied"], ...] = ("removed", "replaced", "emptied")

@@ -12,15 +12,15 @@ import msgspec
 from dfs.client.tree import Place, join, naming, require
 from dfs.errors import INSUFFICIENT, ChangedError, Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
-from dfs.files._metadata import apply_metadata, keep_own_key, own_key, read_metadata
 from dfs.files.content import Version
 from dfs.files.leftovers import Leftovers, session_of
+from dfs.files.metadata import apply_metadata, keep_own_key, own_key, read_metadata
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import Files, attribute_of, stamp_of
-from dfs.library._plain_guard import PlainGuard
 from dfs.library.access import Access
 from dfs.library.backend import FileVersion, must_be_regular
 from dfs.library.holes import Holes
+from dfs.library.plain_guard import PlainGuard
 from dfs.library.sides import (
     CLUSTER,
     Node,
@@ -35,12 +35,12 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import read_only
-from dfs.namespace._copies import PRESERVED, Policy, with_group_write
-from dfs.namespace.acls import ACCESS, DEFAULT
-from dfs.namespace.permissions import WRITE, owns
-from dfs.namespace.snapshot_inodes import is_listing
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace import read_only
+from dfs.rules.namespace.acls import ACCESS, DEFAULT
+from dfs.rules.namespace.copies import PRESERVED, Policy, with_group_write
+from dfs.rules.namespace.permissions import WRITE, owns
+from dfs.rules.namespace.snapshot_inodes import is_listing
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 LONG_BYTES = 32 << 20  # a longer file has no name while it is written

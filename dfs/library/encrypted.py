@@ -13,10 +13,6 @@ import warnings
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 
-from dfs._search_query import SearchQuery
-from dfs.crypt import contents, keyring
-from dfs.crypt.keyring import Unlocked
-from dfs.crypt.marks import UNDECRYPTABLE
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import XATTR_VALUE_MAX_BYTES
 from dfs.library import encrypted_folders
@@ -34,7 +30,11 @@ from dfs.library.encrypted_paths import EncryptedPaths, decrypting, plain_size
 from dfs.library.location import Location
 from dfs.library.records import Change, Matches, Snapshot, Stat, Version
 from dfs.library.trees import find_or_none, walk
-from dfs.namespace.paths import base_name, parent_of
+from dfs.remote.crypt import contents, keyring
+from dfs.remote.crypt.keyring import Unlocked
+from dfs.remote.crypt.marks import UNDECRYPTABLE
+from dfs.rules.namespace.paths import base_name, parent_of
+from dfs.rules.search_query import SearchQuery
 
 Report = Callable[[Failure], None]
 ATTRIBUTE_NAME_MAX_BYTES = 175  # encrypted and with its prefix, a longer one has over 255 bytes

@@ -9,15 +9,15 @@ from __future__ import annotations
 import errno
 from contextlib import aclosing
 
-from dfs.crypt import keys
-from dfs.crypt.contents import HEADER_BYTES, STORED_BLOCK_BYTES
-from dfs.crypt.keyring import Unlocked
-from dfs.crypt.keys import CONFIG_MAX_BYTES, Key
-from dfs.crypt.marks import CONFIG_NAME, MARK, MARK_VALUE
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.library.backend import Backend, OpenFlags
 from dfs.library.trees import Strict, find_or_none, walk
-from dfs.namespace.paths import HIDDEN, base_name, join, parent_of
+from dfs.remote.crypt import keys
+from dfs.remote.crypt.contents import HEADER_BYTES, STORED_BLOCK_BYTES
+from dfs.remote.crypt.keyring import Unlocked
+from dfs.remote.crypt.keys import CONFIG_MAX_BYTES, Key
+from dfs.remote.crypt.marks import CONFIG_NAME, MARK, MARK_VALUE
+from dfs.rules.namespace.paths import HIDDEN, base_name, join, parent_of
 
 LOOKED_AT_MAX, FILES_TRIED = 10_000, 20  # to check a key
 

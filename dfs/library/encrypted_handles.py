@@ -11,13 +11,13 @@ import os
 
 import trio
 
-from dfs.crypt import contents
-from dfs.crypt.contents import HEADER_BYTES, Encryptor
 from dfs.errors import os_failure, quoted
 from dfs.library.backend import PIECE_BYTES, Backend, FileVersion, Handle, OpenFlags, Replacing
 from dfs.library.encrypted_paths import EncryptedPaths, decrypting
 from dfs.library.records import Stat
 from dfs.library.web_handles import LocalCopy
+from dfs.remote.crypt import contents
+from dfs.remote.crypt.contents import HEADER_BYTES, Encryptor
 
 READ_MAX_BYTES = 8 << 20  # of ciphertext in memory, for one read
 

@@ -11,14 +11,14 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from dfs.crypt import contents
-from dfs.crypt.contents import undecryptable
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import CONFIG_NAME, UNDECRYPTABLE, why_unreadable
-from dfs.crypt.names import from_base64
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.library.sides import TEMPORARY_PREFIX
-from dfs.namespace.paths import HIDDEN, join
+from dfs.remote.crypt import contents
+from dfs.remote.crypt.contents import undecryptable
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import CONFIG_NAME, UNDECRYPTABLE, why_unreadable
+from dfs.remote.crypt.names import from_base64
+from dfs.rules.namespace.paths import HIDDEN, join
 
 
 class EncryptedPaths:

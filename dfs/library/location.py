@@ -16,9 +16,9 @@ from importlib.util import find_spec
 
 from dfs import config
 from dfs.config import text_file
-from dfs.crypt.marks import SCHEME
 from dfs.errors import Code, Failure, printable
 from dfs.local.layout import default_root
+from dfs.remote.crypt.marks import SCHEME
 
 MACHINE_CONFIG = "/etc/dfs/client.toml"  # the path used by the package and by the manual
 URL_VARIABLE, TOKEN_VARIABLE = "DFS_WEB_URL", "DFS_WEB_TOKEN"
@@ -68,7 +68,7 @@ def locate(config_or_url: str | os.PathLike[str] | None, token: str | None = Non
 
 
 def _of_encrypted(name: str, token: str | None) -> Location:
-    from dfs.crypt import keyring
+    from dfs.remote.crypt import keyring
 
     if "/" in name:
         text = f"connect to {SCHEME}{name.partition('/')[0]}, and give the path to each call"
@@ -84,7 +84,7 @@ def _of_encrypted(name: str, token: str | None) -> Location:
 
 def token_for(url: str) -> str:
     """Return the environment's token if it is for that gateway, or else the sync client's."""
-    from dfs.drive.real.settings import read_machine
+    from dfs.remote.drive.real.settings import read_machine
 
     is_named = text_file.cleaned(os.environ.get(URL_VARIABLE, "")).rstrip("/") == url
     token = (is_named and os.environ.get(TOKEN_VARIABLE)) or read_machine().tokens.get(url)

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dfs.errors import Failure
-from dfs.namespace._copies import Metadata, Policy
+from dfs.rules.namespace.copies import Metadata, Policy
 
 if TYPE_CHECKING:
     from dfs.runtime import Buffer

@@ -8,11 +8,11 @@ import stat
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 
-from dfs._depth_first import DepthFirst
 from dfs.errors import Code, Failure, os_failure
 from dfs.library.backend import Backend, Tally
 from dfs.library.records import Stat
-from dfs.namespace.paths import join
+from dfs.rules.namespace.paths import join
+from dfs.tasks.depth_first import DepthFirst
 
 
 class Strict:

@@ -16,15 +16,15 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
-from dfs._search_query import SearchQuery, nanoseconds_of
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import NAME_MAX_BYTES
 from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Tally, must_be_regular
 from dfs.library.records import Change, Entry, Matches, Snapshot, Stat, Version
 from dfs.library.trees import Strict, find_or_none, walk
 from dfs.library.web_handles import PRIVACY, RangeReader, Upload, content_route, etag_of
-from dfs.namespace.paths import base_name, join
-from dfs.rest import RestClient
+from dfs.remote.rest import RestClient
+from dfs.rules.namespace.paths import base_name, join
+from dfs.rules.search_query import SearchQuery, nanoseconds_of
 
 TRASH_MAX = 5000  # the most that a gateway lists
 EPOCH = datetime.fromtimestamp(0, UTC)

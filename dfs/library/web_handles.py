@@ -15,7 +15,7 @@ from urllib.parse import quote
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.library.backend import PIECE_BYTES, FileVersion, Handle
 from dfs.library.records import Stat
-from dfs.rest import Download, RestClient
+from dfs.remote.rest import Download, RestClient
 
 IN_MEMORY_BYTES = 8 << 20
 STREAM_AFTER = 2  # reads in a row that each continue the last one

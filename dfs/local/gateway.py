@@ -18,7 +18,7 @@ from dfs.local import configure, processes, readiness
 from dfs.local.launcher import Launcher
 from dfs.local.layout import GATEWAY, Member, Root
 from dfs.local.state import State, write_file
-from dfs.rpc.retry import Backoff
+from dfs.net.rpc.retry import Backoff
 from dfs.runtime import Env
 
 Report = Callable[[str], None]

@@ -34,7 +34,7 @@ from dfs.errors import Code, Failure
 from dfs.local import processes
 from dfs.local.layout import Member, Root
 from dfs.local.state import write_file
-from dfs.runtime.real import _own_log
+from dfs.runtime.real import own_log
 
 
 class Launcher:
@@ -129,7 +129,7 @@ def _become(arguments: list[str], log: str) -> int:
         os.dup2(file, number)
     os.close(nothing)
     os.close(output)
-    _own_log.mark(log)
+    own_log.mark(log)
     setproctitle(" ".join(("dfs", *arguments)))
     return program.run(arguments)
 

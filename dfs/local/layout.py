@@ -4,7 +4,7 @@ ROOT/lock                   locked while `up` or `down` runs
 ROOT/cluster.json           the requested cluster: ports, counts, mounts (`state`)
 ROOT/cluster.key            the cluster's key, mode 0600
 ROOT/client.toml            for --config and DFS_CONFIG
-ROOT/owner-is-set           empty; `up` leaves the owner of / alone (`_owner`)
+ROOT/owner-is-set           empty; `up` leaves the owner of / alone (`owner`)
 ROOT/s3-key.json            the first key of the S3 gateway, mode 0600
 ROOT/web-login.json         the first login and token of the web gateway, mode 0600
 ROOT/master-1.toml          configuration of one process; also chunkserver-1.toml

@@ -15,7 +15,7 @@ from dfs.local.launcher import Child
 from dfs.local.layout import Member, Root
 from dfs.local.state import State
 from dfs.messages.cluster import ClusterStatus
-from dfs.rpc.retry import Backoff
+from dfs.net.rpc.retry import Backoff
 from dfs.runtime import Env
 
 _ASK_TIMEOUT_S = 2.0

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 
 from dfs import config
 from dfs.errors import Code, Failure
-from dfs.local import _owner, configure, gateway, mounts, processes, readiness, state
+from dfs.local import configure, gateway, mounts, owner, processes, readiness, state
 from dfs.local.launcher import Launcher
 from dfs.local.layout import CHUNKSERVER, Member, Root
 from dfs.local.state import HOST, State
-from dfs.rpc.retry import Backoff
+from dfs.migrate.directories import is_old, refusal
+from dfs.net.rpc.retry import Backoff
 from dfs.runtime import Env
-from dfs.upgrade.directories import is_old, refusal
 
 # Below the range from which the kernel takes ports for outgoing connections.
 _PORTS_FROM, _PORTS_TO, _PORTS_STEP = 20_000, 32_000, state.PORTS
@@ -70,7 +70,7 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
         await _set_tiers(env, root, options)
         with Launcher() as launcher:
             await start_servers(env, root, wanted, launcher, options.timeout_s, report)
-            await _owner.give_to_user(env, root)
+            await owner.give_to_user(env, root)
             for shard in range(1, wanted.shards):
                 await _start_shard(env, root, wanted, shard, launcher, options, report)
             for mount in wanted.mount_members():

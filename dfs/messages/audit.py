@@ -1,8 +1,8 @@
-"""The audit trail. Wire ids 670 to 679. `master.state.audit` has its queue."""
+"""The audit trail. Wire ids 670 to 679. `master.state.activity.audit` has its queue."""
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"
 NOBODY = -1  # as a uid: somebody who is not logged in

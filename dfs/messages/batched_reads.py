@@ -7,8 +7,8 @@ and an answer has only segments of these chunks.
 from __future__ import annotations
 
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc.codec import Message
-from dfs.rpc.problem import Problem
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.problem import Problem
 
 READS_MAX = 256  # of one request
 
@@ -29,8 +29,8 @@ class RangeData(Message, tag=1141):
     """Bytes of a chunk that include the requested ones, as far as the chunk has them.
 
     Without `items`, the payload has these bytes. Otherwise it has plain items of kind 0 or 1
-    (`dfs.chunk.segments`), and `items` are their lengths. The bytes then begin `skipped_bytes` into
-    the first item, and are whole blocks. `checksums` are as in `ChunkData`.
+    (`dfs.rules.chunk.segments`), and `items` are their lengths. The bytes then begin
+    `skipped_bytes` into the first item, and are whole blocks. `checksums` are as in `ChunkData`.
 
     With `digests` there are no `checksums`, and the bytes are only the requested ones. Each item
     has the digest of its data: 8 bytes of xxh3, or 32 of SHA-256. `offset` plus `skipped_bytes` is

@@ -16,9 +16,10 @@ that differ (`SettleBlocks`). Then it lets them serve the new version (`EndSettl
 Every step may be repeated.
 
 From level 22 on, a message that may create a replica has the `key_digest` of the key that encrypts
-it, if any. That key never encrypts a payload. `dfs.chunk.key_errors` has the errors without it.
+it, if any. That key never encrypts a payload. `dfs.rules.chunk.key_errors` has the errors without
+it.
 
-A client with a credential adds the `token` of the chunk's location (`dfs.chunk.tokens`).
+A client with a credential adds the `token` of the chunk's location (`dfs.rules.chunk.tokens`).
 
 Errors: STALE_VERSION, NO_REPLICA, CORRUPT, DISK (errno EIO, ENOSPC, EROFS; `detail` is the address
 of the server concerned), CHAIN_BROKEN (`detail` is the address of the server that failed).
@@ -28,7 +29,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 RUNS_MAX = 256  # of one WriteChunk
 TABLES_MAX = 64  # of one ReadTables
@@ -37,8 +38,8 @@ TABLES_MAX = 64  # of one ReadTables
 class WriteChunk(Message, tag=110):
     """Write the payload. Answers ChunkChanged once every replica of the chain has applied it.
 
-    `checksums` are packed as in `dfs.chunk.checksums`, computed by the client and verified by each
-    server. `create` makes the replica when it is missing (the chunk was just allocated). With
+    `checksums` are packed as in `dfs.rules.chunk.checksums`, computed by the client and verified by
+    each server. `create` makes the replica when it is missing (the chunk was just allocated). With
     `sync` the answer comes only once the data is durable on every server (fsync in the same round
     trip). `session` is the client's session, and 0 between chunkservers.
 
@@ -171,7 +172,7 @@ class ReadChunk(Message, tag=113):
 
 
 class ChunkData(Message, tag=114):
-    """`checksums` are those of the payload, from the requested offset on (`dfs.chunk`).
+    """`checksums` are those of the payload, from the requested offset on (`dfs.rules.chunk`).
 
     Whole blocks have the checksum that the writer computed. The reader verifies all of them.
     """
@@ -229,7 +230,7 @@ class FenceReplica(Message, tag=117):
 
 
 class ReplicaTable(Message, tag=118):
-    """Payload: the packed checksums of all blocks, as in `dfs.chunk.checksums`.
+    """Payload: the packed checksums of all blocks, as in `dfs.rules.chunk.checksums`.
 
     `damaged` and `doubtful` are bitmaps of blocks (bit i of the big-endian integer is block i):
     `damaged` blocks do not match their checksums. The checksums of `doubtful` blocks were computed
@@ -398,7 +399,7 @@ class ReplicaFile(Message, tag=134):
     path: str = ""
     table_offset: int = 0
     data_offset: int = 0
-    key: bytes = b""  # of an encrypted replica (`dfs.chunk.encrypted_file`); from level 22 on
+    key: bytes = b""  # of an encrypted replica (`dfs.rules.chunk.encrypted_file`); from level 22 on
 
 
 class LoadBlocks(Message, tag=135):

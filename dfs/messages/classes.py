@@ -6,7 +6,7 @@ import re
 
 from dfs.messages.common import Credentials
 from dfs.messages.kms import KeyState
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 NEVER = -1  # as `after_s` and `then`
 INODES_MAX = 4096  # of one ApplyClasses
@@ -39,11 +39,12 @@ class Returns(Message, tag=525):
 class StorageClass(Message, tag=510):
     """How the chunks of some files are stored once nobody changes them any more.
 
-    `number` is what inodes and chunks have (`dfs.namespace.storage_classes`). A frozen chunk is
-    packed when it is `after_s` old. `k` and `m` are the code; 0 and 0 let the leader choose. Packs
-    go to servers of that `tier`, or to an outside `bucket`. Files that nobody has read or written
-    for `idle_s` get the class `then`. Deleted data leaves the packs within `erase_within_s`; 0: no
-    promise. `key` is the name of a key file on the chunkservers, and never changes.
+    `number` is what inodes and chunks have (`dfs.rules.namespace.storage_classes`). A frozen chunk
+    is packed when it is `after_s` old. `k` and `m` are the code; 0 and 0 let the leader choose.
+    Packs go to servers of that `tier`, or to an outside `bucket`. Files that nobody has read or
+    written for `idle_s` get the class `then`. Deleted data leaves the packs within
+    `erase_within_s`; 0: no promise. `key` is the name of a key file on the chunkservers, and never
+    changes.
     """
 
     number: int

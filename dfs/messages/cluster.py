@@ -10,18 +10,18 @@ from __future__ import annotations
 
 import enum
 
-from dfs.messages._alerts import Alert
-from dfs.messages._health import Evidence
+from dfs.messages.alerts import Alert
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus, Storage
 from dfs.messages.erasure import ErasureStatus
+from dfs.messages.health import Evidence
 from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
 from dfs.messages.shards import ShardStatus
 from dfs.messages.trash import Evicted
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import Release
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import Release
 
 # -- chunkserver to master
 
@@ -56,7 +56,7 @@ class DiskReport(Message, tag=140):
     held_bytes: int | None = None  # what the directory takes; None until that is counted
     file_system: str = ""  # as in `DiskSpace`
     damaged: tuple[tuple[int, bytes], ...] = ()  # some replicas, each with a bitmap of such blocks
-    is_listable: bool = False  # its server knows `dfs.messages._disk_usage`: from 0.20.0 on
+    is_listable: bool = False  # its server knows `dfs.messages.disk_usage`: from 0.20.0 on
 
 
 class Setup(Message, tag=453):
@@ -459,7 +459,7 @@ class ClusterStatus(Message, tag=173):
     encrypted: str = ""  # of the answering master's data directory, as in DiskReport
     swap_encrypted: str = ""
     release: Release = Release()  # of the master that answers
-    level: int = 0  # of the state, see `dfs.upgrade.levels`
+    level: int = 0  # of the state, see `dfs.rules.levels`
     # The servers that keep the level from rising, as text. Empty when none does, or no leader
     # answers.
     level_awaits: tuple[str, ...] = ()

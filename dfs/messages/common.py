@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class Credentials(Message, tag=1):
@@ -42,11 +42,11 @@ class Attributes(Message, tag=2):
     btime_ns: int
     data_version: int
     allocated_bytes: int = 0
-    flags: int = 0  # `dfs.namespace.flags`
-    acl: bytes = b""  # the ACL where the mode is not enough, see `dfs.namespace.acls`
-    quota: int = 0  # the directory whose quota it counts against, see `dfs.namespace.quotas`
+    flags: int = 0  # `dfs.rules.namespace.flags`
+    acl: bytes = b""  # the ACL where the mode is not enough, see `dfs.rules.namespace.acls`
+    quota: int = 0  # the directory whose quota it counts against, see `dfs.rules.namespace.quotas`
     clones: int = 0  # rises when other files share its chunks; clients then ask again
-    storage_class: int = 0  # `dfs.namespace.storage_classes`
+    storage_class: int = 0  # `dfs.rules.namespace.storage_classes`
 
 
 class Done(Message, tag=3):

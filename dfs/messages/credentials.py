@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 
 from dfs.messages.common import Credentials
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ADMISSION_S = 6.0  # for how long a chunkserver relies on an answer to `GetAdmissions`
 DRAIN_NS = 10 * 10**9  # see `CredentialRecord.is_draining`
@@ -53,7 +53,7 @@ class Credential(Message, tag=1200):
 
 
 class Verifier(Message, tag=1201):
-    """What servers know of a credential's secret (`dfs.rpc.credential_proofs`)."""
+    """What servers know of a credential's secret (`dfs.net.rpc.credential_proofs`)."""
 
     shared_key: bytes = b""
     public_key: bytes = b""

@@ -13,9 +13,9 @@ from msgspec import field
 
 from dfs.errors import Code, Failure, quoted
 from dfs.layout import NAME_MAX_BYTES
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.paths import HIDDEN
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.paths import HIDDEN
 
 PATHS_MAX, PATH_MAX_BYTES = 100, 4096
 FOUND_MAX = 1000  # inodes in one `FindErased`

@@ -1,12 +1,12 @@
 """The feed of changes, for search, indexes and copies elsewhere. Wire ids 270 to 274.
 
-`master.state.feed` has the records behind it.
+`master.state.activity.feed` has the records behind it.
 """
 
 from __future__ import annotations
 
 from dfs.messages.common import Attributes
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 WAIT_S = 1.0  # the longest wait; half of the time after which a client gives up an attempt
 

@@ -7,7 +7,7 @@ requests that change something are also commands of the log, and can be repeated
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 OTHER_SHARD = 0  # in place of an inode
 

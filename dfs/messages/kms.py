@@ -5,7 +5,7 @@ No message contains a key, plain or wrapped. Chunkservers report with their hear
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 REPORT_S, SILENT_S = 5.0, 20.0
 FAILING_MAX = 16  # key ids in one report

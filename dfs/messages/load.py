@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class GetLoad(Message, tag=1220):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ENDLESS = 1 << 63  # the end of a range that has no end
 

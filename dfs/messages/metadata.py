@@ -14,8 +14,8 @@ from dfs.messages.credentials import Credential, RateLimits
 from dfs.messages.locks import FileLocks
 from dfs.messages.operations import Operation
 from dfs.messages.shards import Shards
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import Release
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import Release
 
 CHUNKS_MAX = 1024  # the largest range of chunks per request
 
@@ -92,7 +92,7 @@ class Registered(Message, tag=62):
     contents of more small files. `leases`: how many inodes the session may keep a lease on, because
     leases are scarce; 0: no limit. `full`: the masters have no space for more names; the client
     leaves operations that need space to the leader, which refuses them. `level`: that of the state
-    (`dfs.upgrade.levels`), which all chunkservers know, so the client may send them messages of it.
+    (`dfs.rules.levels`), which all chunkservers know, so the client may send them messages of it.
     `snapshots` changes with each snapshot that is taken. `paused`: one is being taken, and the
     client must not write (`dfs.client.snapshot_pause`). `passes_sizes` is always true: clients of
     0.20.0 send `dfs.messages.sizes.AnnounceSize` only then.
@@ -288,7 +288,7 @@ class ChunkLocation(Message, tag=85):
     recipe: tuple[int, int] | None = None
     founding: int = 0
     has_key: bool = False
-    token: bytes = b""  # only in answers to a credential (`dfs.chunk.tokens`)
+    token: bytes = b""  # only in answers to a credential (`dfs.rules.chunk.tokens`)
     key_class: int = 0
     key_digest: bytes = b""
 

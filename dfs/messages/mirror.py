@@ -11,7 +11,7 @@ import enum
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 MARK_GONE = "mark gone"  # as `detail`: the source has removed the mark, so begin another round
 PRESENT = 0  # as a mark's token: the rows as they are now
@@ -19,7 +19,7 @@ NO_LINEAGE = -1  # of a mirror whose rows may have changed since they landed
 LAG_ALERT_S = 1800.0
 UNKNOWN_GRACE_MIN_S = 60.0  # of a mirror's chunkservers, whatever their configuration says
 
-Row = tuple[bytes, bytes | None]  # position and value, see `dfs.namespace.site_rows`
+Row = tuple[bytes, bytes | None]  # position and value, see `dfs.rules.namespace.site_rows`
 
 
 class Role(enum.IntEnum):

@@ -1,8 +1,8 @@
-"""From an inode to its names. Wire ids 330 to 334. `master.state.name_index` has the records."""
+"""From an inode to its names. Wire ids 330 to 334. `master.state.files.name_index` has the records."""
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class GetNames(Message, tag=330):

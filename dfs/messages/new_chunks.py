@@ -1,17 +1,17 @@
 """The data of several new files in one message. Wire ids 1120 and 1121.
 
-`dfs.client.chunks.write_batches` sends it, and `chunkserver.new_replicas` answers it.
+`dfs.client.chunks.write_batches` sends it, and `chunkserver.writes.new_replicas` answers it.
 """
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 CHUNKS_MAX = 16  # in one message; more could make a slow disk seem stalled
 
 
 class FirstData(Message, tag=1120):
-    """The first bytes of a chunk. `checksums` are packed as in `dfs.chunk.checksums`."""
+    """The first bytes of a chunk. `checksums` are packed as in `dfs.rules.chunk.checksums`."""
 
     handle: int
     version: int

@@ -16,7 +16,7 @@ import enum
 from typing import TypeGuard
 
 from dfs.messages.common import Credentials
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ALL_LISTED = 2**63 - 1  # as `Unlink.listed`: the name may have been found in any client's listing
 
@@ -195,7 +195,7 @@ class SetAttributes(Message, tag=28):
     through_handle: bool = False
     grow_only: bool = False
     keep_tail: bool = False
-    flags: int | None = None  # chattr(1): `dfs.namespace.flags`
+    flags: int | None = None  # chattr(1): `dfs.rules.namespace.flags`
     keep: int = 0  # a `Keep`, for the contents that a truncation to 0 loses
 
 
@@ -203,8 +203,8 @@ class SetXattr(Message, tag=29):
     """setxattr(2); `flags` is an `XattrFlags` value. Namespaces user, trusted, security, system.
 
     user.* exists only on regular files and directories (EPERM). Only root may set trusted.*
-    (EPERM), and others do not see it. Of system.* only the ACLs exist (`dfs.namespace.acls`). An
-    unknown prefix is refused with EOPNOTSUPP. With `expects` the present value must be that one,
+    (EPERM), and others do not see it. Of system.* only the ACLs exist (`dfs.rules.namespace.acls`).
+    An unknown prefix is refused with EOPNOTSUPP. With `expects` the present value must be that one,
     b"" for none (ESTALE).
     """
 
@@ -430,7 +430,7 @@ class InheritQuota(Message, tag=38):
 
 
 class TakeRoom(Message, tag=39):
-    """Reserve a part of a quota, which the session may use by itself. See `master.state.quotas`.
+    """Reserve a part of a quota, which the session may use by itself. See `master.state.quotas.quota_rules`.
 
     `more_files` and `more_bytes` are useful but not required. With `back` the session gives that
     much back instead; with no amounts, all that it has. Answers `RoomTaken`, or EDQUOT.

@@ -4,14 +4,14 @@ The leader orders jobs over a server's control connection. While a server works 
 leader for what it needs, and names the job. It keeps nothing between two orders. A job's result
 counts only once the leader has committed it (`master.packs.jobs`).
 
-Sets of items are encoded as in `dfs.chunk.item_sets`.
+Sets of items are encoded as in `dfs.rules.chunk.item_sets`.
 """
 
 from __future__ import annotations
 
 from dfs.messages.classes import StorageClass
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 PACKS_PER_JOB = 64
 OLDER_PACKS_MAX = 16  # whose items one chunk uses: each of them is a way to lose the chunk
@@ -20,7 +20,7 @@ OLDER_PACKS_MAX = 16  # whose items one chunk uses: each of them is a way to los
 
 
 class Body(Message, tag=530):
-    """One stored form of a pack (`dfs.chunk.bodies`). Its `number` is never used again.
+    """One stored form of a pack (`dfs.rules.chunk.bodies`). Its `number` is never used again.
 
     A coded body has k + m `handles` and `digests`, one for each piece. A replicated one has k = 1,
     m = 0, and one of each. A body in an outside `bucket` is like that, without a handle.
@@ -109,7 +109,7 @@ class DescribeReplicas(Message, tag=537):
 
 
 class ReplicaShape(Message, tag=538):
-    """The fields of `dfs.chunk.recipes.Shape`. `blocks` is as in `chunks.DataMap`."""
+    """The fields of `dfs.rules.chunk.recipes.Shape`. `blocks` is as in `chunks.DataMap`."""
 
     length_bytes: int
     blocks: bytes
@@ -138,7 +138,7 @@ class Places(Message, tag=541):
 class FindSimilar(Message, tag=542):
     """Find packed chunks that share segments with these. Answers SimilarChunks.
 
-    `chunks` has the handle of each, and its smallest hooks (`dfs.chunk.segments.probes`).
+    `chunks` has the handle of each, and its smallest hooks (`dfs.rules.chunk.segments.probes`).
     """
 
     job: int

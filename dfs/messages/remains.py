@@ -6,7 +6,7 @@ Wire ids 1950 to 1959, from level 22 on.
 from __future__ import annotations
 
 from dfs.messages.locks import FileLocks
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class Predecessor(Message, tag=1950):

@@ -2,7 +2,7 @@
 
 A monitor changes nothing. Neither it nor an operator learns names or contents of files, and neither
 can remove data. What the requests of a volume may name is checked by `master.access` and
-`chunkserver.token_checks`.
+`chunkserver.access.token_checks`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from types import MappingProxyType
 
 from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages import (
-    _rewind,
     audit,
     batched_reads,
     chunks,
@@ -25,6 +24,7 @@ from dfs.messages import (
     mirror,
     new_chunks,
     remains,
+    rewind,
     rows,
     scrubbing,
     search,
@@ -42,11 +42,11 @@ _SESSION = (
     metadata.CloseSession,
 )
 _VOLUME_AT_MASTERS = (
-    _rewind.CheckGrowth,
-    _rewind.CompareFiles,
-    _rewind.FindWriters,
-    _rewind.ListDifferences,
-    _rewind.TraceFiles,
+    rewind.CheckGrowth,
+    rewind.CompareFiles,
+    rewind.FindWriters,
+    rewind.ListDifferences,
+    rewind.TraceFiles,
     classes.ReportUse,
     erasure.FindErased,
     locks.ChangeLocks,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec import field
 
 from dfs.messages.metadata import ChunkLocation
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 ADDED_MAX = 4096  # names in one answer to `Wanted.since_cookie`
 KEPT_NAMES_MAX = 65_536  # a larger directory sends none
@@ -64,7 +64,7 @@ class GetRows(Message, tag=91):
 
 
 class InodeRows(Message, tag=92):
-    """The rows of one inode. Values are those of `dfs.namespace.records`.
+    """The rows of one inode. Values are those of `dfs.rules.namespace.records`.
 
     `leased`: the rows stay valid until a `Recall`. Otherwise they are valid only for this one
     request. `owned`: no other client has a lease, and the client may change the rows.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class ListQuarantine(Message, tag=155):

@@ -6,7 +6,7 @@ A search process reports to the leader, where gateways and commands find its add
 from __future__ import annotations
 
 from dfs.messages.common import Credentials
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 REPORT_S, SILENT_S = 1.0, 10.0
 
@@ -88,7 +88,7 @@ class SearchExactly(Message, tag=688):
     """To a search process. Answers `Candidates` with inodes above `after`.
 
     Of `search`, the fields `in_text`, `since_ns` and `offset` are not used. `labels` stand for tags
-    and metadata (`dfs.gateway.search._tags`). The ranges include both ends.
+    and metadata (`dfs.gateway.search.tags`). The ranges include both ends.
     """
 
     search: Search

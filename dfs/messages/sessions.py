@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class SessionState(enum.StrEnum):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class Shard(Message, tag=1500):
@@ -89,7 +89,7 @@ class BindVolume(Message, tag=1507):
 
 
 class Hold(enum.IntEnum):
-    """What keeps a volume from changing (`master.state.volume_holds`)."""
+    """What keeps a volume from changing (`master.state.volumes.volume_holds`)."""
 
     NONE = 0
     CLOSING = 1  # no client becomes an owner there

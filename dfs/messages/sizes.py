@@ -6,7 +6,7 @@ has asked for them with `RegisterOpens.follows_sizes`.
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class NewSize(Message, tag=480):

@@ -6,7 +6,7 @@ records.
 
 from __future__ import annotations
 
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 BEFORE_REWIND, ON_ALERT = "rewind", "alert"
 
@@ -23,7 +23,7 @@ class Snapshot(Message, tag=280):
     name: bytes
     taken_ns: int
     every_s: int
-    root: int  # its root directory (`dfs.namespace.snapshot_inodes`)
+    root: int  # its root directory (`dfs.rules.namespace.snapshot_inodes`)
     cursor: tuple[int, int] | None = None
     erased_ns: int = 0  # when an erasure has last changed it; 0: never
     occasion: str = ""  # BEFORE_REWIND or ON_ALERT, if dfs has taken it without a schedule

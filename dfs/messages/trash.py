@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 
 from dfs.messages.common import Attributes, Credentials
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class How(enum.IntEnum):
@@ -189,7 +189,7 @@ class RestoreStep(Message, tag=401):
 
 
 class NameHint(Message, tag=1720):
-    """What a restore has to know of an encrypted name (`dfs.namespace._program_names`).
+    """What a restore has to know of an encrypted name (`dfs.rules.namespace.program_names`).
 
     `ending` is empty, unless it is a lock or journal. `companions` are the encrypted names that its
     `COMPANIONS` would have; b"" for one that would be too long.

@@ -5,8 +5,8 @@ Bytes are those of files, as `du` counts them: before replication, compression a
 
 from __future__ import annotations
 
-from dfs.messages._disk_usage import DiskUsage
-from dfs.rpc.codec import Message
+from dfs.messages.disk_usage import DiskUsage
+from dfs.net.rpc.codec import Message
 
 AGES_DAYS = (1, 7, 30, 90, 365)  # the upper ends of the age groups; the last group has none
 TIER_DAYS = 30  # for which the reads of a `TierUse` are counted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from dfs.messages.shards import Hold
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 RETAINED_PER_QUOTA = 3  # the default limit of a volume's history, in multiples of its byte quota
 

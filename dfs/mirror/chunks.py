@@ -22,9 +22,6 @@ from typing import TypeVar
 import trio
 from msgspec.structs import replace
 
-from dfs import _parallel
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums, unpack_checksums
 from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.tables import BlockTable
 from dfs.client.file.budget import ByteBudget
@@ -46,9 +43,12 @@ from dfs.mirror.link import Link, nonsense
 from dfs.mirror.protocol import BLOCKS_AT_ONCE, Bytes, GetBlocks, GetDigest, GetTable, Place, Table
 from dfs.mirror.reading import PIECE_BYTES, StoredChunk, place_of
 from dfs.mirror.space import SpaceKeeper
-from dfs.namespace.records import Extent
-from dfs.rpc.retry import retry
+from dfs.net.rpc.retry import retry
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums, unpack_checksums
+from dfs.rules.namespace.records import Extent
 from dfs.runtime.network import Buffer
+from dfs.tasks import parallel
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +62,7 @@ UNREADABLE_S, AGAIN_S = 600.0, 10.0  # until a chunk that the source cannot read
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
     """Do the work for all items, several at a time. Raises the first Failure."""
-    await _parallel.for_each(items, work, at_once=at_once)
+    await parallel.for_each(items, work, at_once=at_once)
 
 
 class Extents:

@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 from dfs.errors import Code, Failure, printable
 from dfs.messages.classes import StorageClass
 from dfs.mirror.link import nonsense
-from dfs.namespace import site_rows
-from dfs.namespace.records import Inode
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Inode
+from dfs.rules.namespace.tables import INODES
 
 UNMATCHED = 2**32 - 1  # no class has this number
 

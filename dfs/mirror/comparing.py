@@ -16,7 +16,7 @@ from dfs.mirror.classes import ClassMatch
 from dfs.mirror.link import Link, nonsense
 from dfs.mirror.protocol import GetHashes, Hashes
 from dfs.mirror.reading import Hasher, rows_between
-from dfs.namespace import site_rows
+from dfs.rules.namespace import site_rows
 
 POSITION_MAX_BYTES = 300
 

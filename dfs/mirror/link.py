@@ -17,11 +17,11 @@ from dfs import config
 from dfs.config.key_file import Keyring
 from dfs.errors import OTHER_SHARD, Code, Failure, printable
 from dfs.mirror.protocol import ANSWER_MAX_BYTES, Packed
-from dfs.rpc import Endpoint, Identity, Pool, Reply
-from dfs.rpc.codec import Message, decode_as, encode
+from dfs.net.rpc import Endpoint, Identity, Pool, Reply
+from dfs.net.rpc.codec import Message, decode_as, encode
+from dfs.rules.levels import OURS, Release
 from dfs.runtime import Env
 from dfs.runtime.network import Buffer
-from dfs.upgrade.levels import OURS, Release
 
 M = TypeVar("M", bound=Message)
 

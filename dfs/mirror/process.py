@@ -24,10 +24,10 @@ from dfs.mirror.protocol import Greeting, Hello
 from dfs.mirror.pulling import Puller
 from dfs.mirror.serving import Serving
 from dfs.mirror.space import SpaceKeeper
-from dfs.rpc import serve
+from dfs.net.rpc import serve
+from dfs.rules.levels import OURS
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
-from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """The messages between two sites. Wire ids 650 to 669. Only a mirror asks for more than `Hello`.
 
-The link is `dfs.rpc` under the link key. Every answer is `Packed`. `NextMark` and `ReadRows` of
-`dfs.messages.mirror` travel here, too. Both sides must know the same level (`dfs.upgrade.levels`).
+The link is `dfs.net.rpc` under the link key. Every answer is `Packed`. `NextMark` and `ReadRows` of
+`dfs.messages.mirror` travel here, too. Both sides must know the same level (`dfs.rules.levels`).
 
 Blocks are those of a chunk as a reader sees it, filled up with zeros to its full length. A chunk
 that the source cannot read is answered with CORRUPT.
@@ -13,8 +13,8 @@ from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
 from dfs.messages.credentials import CredentialRecord, RetainedLimits
 from dfs.messages.mirror import Depth, Role
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import Release
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import Release
 
 BLOCKS_AT_ONCE = 8
 ANSWER_MAX_BYTES = 8 << 20

@@ -17,7 +17,6 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import checksum
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import ROOT_INODE
@@ -57,10 +56,11 @@ from dfs.mirror.link import Link, check_release, nonsense
 from dfs.mirror.protocol import Greeting, Hello
 from dfs.mirror.reading import rows_between
 from dfs.mirror.space import SpaceKeeper
-from dfs.namespace import site_rows
-from dfs.namespace.records import decode_contents, key
-from dfs.namespace.tables import CONTENTS, EXTENTS
-from dfs.upgrade.levels import OURS
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import OURS
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import decode_contents, key
+from dfs.rules.namespace.tables import CONTENTS, EXTENTS
 
 log = logging.getLogger(__name__)
 

@@ -11,8 +11,6 @@ import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import checksum, pack_checksums
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.chunks.tables import BlockTable, block_table
@@ -22,8 +20,10 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.mirror import Cursor, Depth, LocateChunk, ReadRows, RowPage
 from dfs.mirror.protocol import Place
-from dfs.namespace import site_rows
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import checksum, pack_checksums
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.tables import EXTENTS
 from dfs.runtime.network import Buffer
 
 PIECE_BYTES, DIGEST_BYTES = 1 << 20, 16

@@ -9,8 +9,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import pack_checksums
 from dfs.client import Client, snapshots
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
@@ -43,10 +41,12 @@ from dfs.mirror.protocol import (
     Table,
 )
 from dfs.mirror.reading import Hasher, StoredChunk, rows_between
-from dfs.namespace import site_rows
-from dfs.rpc import Handlers, Reply, Request
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import OURS
+from dfs.net.rpc import Handlers, Reply, Request
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import pack_checksums
+from dfs.rules.levels import OURS
+from dfs.rules.namespace import site_rows
 
 RANGE_WORK, PAGE_WORK = 32, 4096  # see `Hasher`
 

@@ -3,7 +3,7 @@
 Every call here blocks. Production code uses `Env.run_blocking` for calls that may wait for the
 disk. Errors are `OSError` with the errno of the system call. Data survives a power loss only after
 `File.datasync` (contents), `Disk.sync_directory` (names) or `KeyValue.write` has returned.
-`_disk_errors` says what an errno means.
+`disk_errors` says what an errno means.
 """
 
 from __future__ import annotations

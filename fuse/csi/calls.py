@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 import trio
 
 from dfs.errors import Code, Failure
-from fuse import options
 from fuse.csi.messages import MODES, VolumeCapability
+from fuse.lifecycle import options
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

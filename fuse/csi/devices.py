@@ -23,7 +23,7 @@ from pathlib import Path
 import msgspec
 
 from dfs.daemon.mountinfo import Mounted
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from fuse.resuming.state import WANTED, Wanted
 
 ANSWER_S = 2.0

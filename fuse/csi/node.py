@@ -17,7 +17,6 @@ from typing import TypeVar
 import trio
 
 from dfs.daemon.mountinfo import Mounted, mount_table, mounted_at, source_of
-from fuse import mountpoints, options, request_timeouts
 from fuse.csi import messages as m
 from fuse.csi.calls import (
     MULTI_NODE,
@@ -33,6 +32,7 @@ from fuse.csi.calls import (
 from fuse.csi.controller import Connect
 from fuse.csi.devices import Devices
 from fuse.csi.server import answering
+from fuse.lifecycle import mountpoints, options, request_timeouts
 from fuse.resuming import writers
 from fuse.resuming.state import INIT, Wanted, this_boot, waiting_writes
 

@@ -39,11 +39,11 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.names import GetNames, Names
 from dfs.messages.operations import Keep, Rename, RenameFlags, SetAttributes, SetXattr
 from dfs.messages.snapshots import Snapshot
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import ID_END
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import in_slot, slot_of
-from dfs.namespace.storage_classes import when_restored
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import ID_END
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rules.namespace.storage_classes import when_restored
 from fuse.csi.calls import RefusedError, invalid
 from fuse.csi.copies import copy_tree
 

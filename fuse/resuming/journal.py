@@ -28,7 +28,7 @@ from dfs.client import Client, OpenFile
 from dfs.client.file.runs import Run
 from dfs.errors import unknown_format
 from dfs.messages.common import Credentials
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 from fuse.resuming.state import Facts
 

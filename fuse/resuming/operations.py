@@ -10,7 +10,7 @@ The entries that it keeps in `fuse.resuming.state.Facts`:
     ("kept", INODE)               write-backs of mappings are answered, and not in the journal yet
     ("acl", INODE)                the kernel may have cached an ACL, which does not expire
     ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
-    ("generation", DIRECTORY)     see `fuse.generations`
+    ("generation", DIRECTORY)     see `fuse.coherence.generations`
     ("creating", SLOT)            the last request with XATTR_CREATE for an inode of that slot
     ("begun", KIND, PARENT, NAME) a change of names that is in progress, and cannot be refused any
                                   more; the inode that had the name, or 0
@@ -46,15 +46,15 @@ from dfs.messages.operations import (
     Unlink,
     XattrFlags,
 )
-from fuse._coherence.files import CachedFiles
 from fuse.backend import BackendFile
+from fuse.callers.killed_callers import Waiting
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
-from fuse.directories import Directory
+from fuse.coherence.files import CachedFiles
 from fuse.errors import handler, refusal
-from fuse.handles import Handles
-from fuse.killed_callers import Waiting
-from fuse.locks import Holder, MountLocks
-from fuse.operations import C, Ctx, Operations
+from fuse.handlers.directories import Directory
+from fuse.handlers.handles import Handles
+from fuse.handlers.locks import Holder, MountLocks
+from fuse.handlers.operations import C, Ctx, Operations
 from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
 from fuse.resuming.state import Facts, Key
 

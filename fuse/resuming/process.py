@@ -31,10 +31,11 @@ from dfs.client.shards.router import open_router
 from dfs.daemon.process import log_as, run_process
 from dfs.errors import Failure
 from dfs.runtime.real import RealEnv
-from fuse import calls, mountpoints, options, waiter
-from fuse._coherence.limits import report_limits
+from fuse import calls, waiter
+from fuse.coherence.limits import report_limits
 from fuse.kernel import is_at_least
-from fuse.mounting import Mounting, MountOptions
+from fuse.lifecycle import mountpoints, options
+from fuse.lifecycle.mounting import Mounting, MountOptions
 from fuse.resuming import writers
 from fuse.resuming.journal import Journal
 from fuse.resuming.operations import ResumableOperations

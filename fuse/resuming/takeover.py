@@ -23,7 +23,7 @@ from dfs.errors import Code, ignoring
 from dfs.messages.common import ROOT, Credentials, Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.remains import DropRemains, Inherit, Inherited, Predecessor
-from dfs.upgrade.levels import REMAINS
+from dfs.rules.levels import REMAINS
 from fuse.resuming import journal
 from fuse.resuming.operations import HeldLocks, ResumableOperations
 from fuse.resuming.state import Facts, Wanted

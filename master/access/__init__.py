@@ -7,7 +7,7 @@
 - `space` stops volumes that would displace history, and `stalls` sessions that hold others up.
 - `volumes` answers administrators.
 
-`master.state.confinement` checks operations again when they are applied.
+`master.state.volumes.confinement` checks operations again when they are applied.
 
 Rules, beside those in `master.credentials`:
 - T2. Every request has a rule, and each of its fields a kind and bounds.

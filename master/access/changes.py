@@ -17,16 +17,17 @@ from msgspec.structs import replace
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.metadata import MoveAway, Numbered, SubmitDone
-from dfs.namespace import extents, rights
-from dfs.namespace.refusals import refusal
-from dfs.namespace.storage_classes import key_of
-from dfs.rpc import Handler, Request
+from dfs.net.rpc import Handler, Request
+from dfs.rules.namespace import extents, rights
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.storage_classes import key_of
 from master.access import fields
 from master.access.scope import Scope
 from master.access.space import SpaceGuard
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import queries, reservations
+from master.state import queries
+from master.state.volumes import reservations
 
 CLOCK_ERROR_NS = 86_400 * 10**9  # a client follows the leader's clock, which may be set meanwhile
 # Only the gate finds out what else these change or read.

@@ -19,17 +19,17 @@ from msgspec import Meta
 
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-from dfs.messages import _rewind, locks, metadata, remains, rows, sizes, trash
+from dfs.messages import locks, metadata, remains, rewind, rows, sizes, trash
 from dfs.messages import operations as ops
-from dfs.messages._health import NAMED_MAX
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
 from dfs.messages.erasure import FOUND_MAX, FindErased
+from dfs.messages.health import NAMED_MAX
 from dfs.messages.mirror import PinVersion
 from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
-from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, TIME_MIN_NS
-from dfs.rpc.codec import Message, encode
+from dfs.net.rpc.codec import Message, encode
+from dfs.rules.namespace.records import NUMBER_END, TIME_MAX_NS, TIME_MIN_NS
 
 FIELDS: dict[type[Message], dict[str, Any]] = {}  # filled here, and constant afterwards
 _TWINS: dict[type[Message], Any] = {}
@@ -339,9 +339,9 @@ _classify(
     above_ns=MOMENT,
 )
 
-_REWOUND = _many(INODE, _rewind.FILES_MAX)
+_REWOUND = _many(INODE, rewind.FILES_MAX)
 _classify(
-    _rewind.ListDifferences,
+    rewind.ListDifferences,
     top=INODE,
     caller=CALLER,
     older=SEQUENCE,
@@ -350,10 +350,10 @@ _classify(
     after=Annotated[bytes, Meta(max_length=NAME_MAX_BYTES + 64)],
     files=_REWOUND,  # only their names below `top` are answered
 )
-_classify(_rewind.TraceFiles, top=INODE, caller=CALLER, snapshot=SEQUENCE, inodes=_REWOUND)
-_classify(_rewind.CompareFiles, pairs=_many(_group(INODE, INODE), _rewind.FILES_MAX))
-_classify(_rewind.CheckGrowth, growth=_many(_group(INODE, SIGNED, SIGNED), 4096))
-_classify(_rewind.FindWriters, "with_readers", inodes=_REWOUND)
+_classify(rewind.TraceFiles, top=INODE, caller=CALLER, snapshot=SEQUENCE, inodes=_REWOUND)
+_classify(rewind.CompareFiles, pairs=_many(_group(INODE, INODE), rewind.FILES_MAX))
+_classify(rewind.CheckGrowth, growth=_many(_group(INODE, SIGNED, SIGNED), 4096))
+_classify(rewind.FindWriters, "with_readers", inodes=_REWOUND)
 
 
 def check(message: Message) -> None:

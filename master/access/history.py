@@ -24,19 +24,20 @@ from dfs.messages.trash import (
     Losses,
     RestorePage,
 )
-from dfs.namespace import rights
-from dfs.namespace.records import NUMBER_END
-from dfs.namespace.refusals import refusal
-from dfs.namespace.snapshot_inodes import in_slot, slot_of
-from dfs.namespace.tables import Tables
-from dfs.rpc import Handler, Request
+from dfs.net.rpc import Handler, Request
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.records import NUMBER_END
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rules.namespace.tables import Tables
 from master.access.scope import Scope
 from master.access.space import SpaceGuard
 from master.history.snapshots.taking import busy
 from master.history.trash import Trash
 from master.leases.dry_run import Scratch
-from master.state import credentials, snapshots, volumes
+from master.state import snapshots
 from master.state.trash import NAMES, Lost, records
+from master.state.volumes import credentials, volume_rows
 from master.tables import SETTINGS
 
 
@@ -46,7 +47,7 @@ class VolumeTrash(Scratch):
     def __init__(self, tables: Tables, scope: Scope) -> None:
         super().__init__(tables)
         self._scope = scope
-        volume = volumes.find(tables, scope.volume)
+        volume = volume_rows.find(tables, scope.volume)
         self._first_id = NUMBER_END if volume is None else volume.first_lost_id
 
     def scan(

@@ -19,16 +19,16 @@ from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.messages.credentials import Credential
 from dfs.messages.locks import ChangeLocks, FileLocks, InheritLocks, Lock, LocksReturned
 from dfs.messages.metadata import Registered, RegisterOpens, TakeInodes
-from dfs.namespace import rights
-from dfs.namespace.records import NUMBER_END
-from dfs.rpc import Handler, Request
+from dfs.net.rpc import Handler, Request
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.records import NUMBER_END
 from master.access import ownership_proofs
 from master.access.scope import Scope, selected
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
-from master.state import credentials
+from master.state.volumes import credentials
 
 CACHED_SHARE = 0.5  # of `max_leases`, for one credential; with those for writing it may have all
 LOCKS_MAX = 200_000  # of one credential

@@ -13,8 +13,8 @@ import hmac
 from dfs.messages.credentials import Credential
 from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Rows
-from dfs.namespace import rights
-from dfs.namespace.records import Inode
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.records import Inode
 from master.shared import Shared
 
 PROOF_BYTES = 16

@@ -19,20 +19,20 @@ from msgspec.structs import replace
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages.rows import ADDED_MAX, GetRows, InodeRows, Rows, Wanted
-from dfs.namespace import rights, xattrs
-from dfs.namespace.permissions import EXECUTE, READ
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, decode_entry, key, key_number
-from dfs.namespace.refusals import refusal
-from dfs.namespace.snapshot_inodes import is_history, is_listing
-from dfs.namespace.tables import INODES, Readable
-from dfs.rpc import Request
+from dfs.net.rpc import Request
+from dfs.rules.namespace import rights, xattrs
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, decode_entry, key, key_number
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.snapshot_inodes import is_history, is_listing
+from dfs.rules.namespace.tables import INODES, Readable
 from master.access.scope import Place, Scope
 from master.leases import row_replies
-from master.leases._queues import queued_part
 from master.leases.grants import LeaseGranter, LeaseSource
-from master.state import credentials
+from master.leases.queues import queued_part
 from master.state.snapshots.scans import Scans
+from master.state.volumes import credentials
 
 ROOTS_CACHED = 256
 LISTED_MAX = 8192  # after so many names, the rest of a request is left out

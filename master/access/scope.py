@@ -6,7 +6,7 @@ may begin at any inode that it owns.
 
 The index of names gives the directories of a file. It has neither snapshots nor unlinked files, so
 the leader remembers which files it has shown to a credential. For a snapshot it also remembers the
-names, since whoever has such a name now may have closed the past (`master.history._private`).
+names, since whoever has such a name now may have closed the past (`master.history.private`).
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from typing import NamedTuple
 
 import trio
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure
-from dfs.lru import LruCache
 from dfs.messages.common import Credentials
 from dfs.messages.credentials import Credential
-from dfs.namespace import rights
-from dfs.namespace.permissions import EXECUTE, READ
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, decode_entry, key, range_of
-from dfs.namespace.refusals import refusal
-from dfs.namespace.snapshot_inodes import (
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, decode_entry, key, range_of
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.snapshot_inodes import (
     SNAPSHOTS,
     is_history,
     is_link,
@@ -37,21 +37,15 @@ from dfs.namespace.snapshot_inodes import (
     present_of,
     slot_of,
 )
-from dfs.namespace.tables import DENTRIES, INODES, Readable
-from master.history._private import Asker, Earlier, Line, has_name, last_permissions
-from master.state import (
-    credentials,
-    name_index,
-    reservations,
-    snapshots,
-    trash,
-    volume_borders,
-    volumes,
-)
-from master.state.past import AsOf
+from dfs.rules.namespace.tables import DENTRIES, INODES, Readable
+from master.history.private import Asker, Earlier, Line, has_name, last_permissions
+from master.state import snapshots, trash
+from master.state.files import name_index
+from master.state.snapshots.past import AsOf
 from master.state.snapshots.scans import Scans
 from master.state.snapshots.view import Subtree, View
 from master.state.trash import fates
+from master.state.volumes import credentials, reservations, volume_borders, volume_rows
 
 CHECKED_AT_ONCE = 1024
 NAMES_TRIED = 64  # of a file with many links
@@ -76,7 +70,7 @@ class _Shown(NamedTuple):
 def may_write(tables: Readable, credential: Credential, number: int) -> bool:
     """Whether the credential may change the data of an inode that it reaches."""
     inode = find_inode(tables, number)
-    if inode is None or not volumes.covers(tables, credential.volume, inode.quota):
+    if inode is None or not volume_rows.covers(tables, credential.volume, inode.quota):
         return False
     return rights.may_write(credential, inode)
 
@@ -115,7 +109,7 @@ class Scope:
             want_names()
 
     def subtree(self) -> Subtree:
-        volume = volumes.find(self.tables, self.volume)
+        volume = volume_rows.find(self.tables, self.volume)
         if volume is None:
             raise refusal(errno.ENOENT, f"the volume of the credential {self.credential.name!r}")
         return Subtree(self.volume, volume.after_snapshot)

@@ -17,9 +17,9 @@ from typing import Any
 import trio
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure, ignoring
-from dfs.lru import LruCache
-from dfs.messages import _rewind, locks, metadata, remains, trash
+from dfs.messages import locks, metadata, remains, rewind, trash
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential
@@ -28,10 +28,10 @@ from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.rows import Changing, GetRows, ReturnLeases, Rows
 from dfs.messages.sizes import AnnounceSize, SizeTaken
 from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
-from dfs.namespace import rights
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.rpc import Handler, Request
-from master.access import _rewinds, fields, history, ownership_proofs, rows
+from dfs.net.rpc import Handler, Request
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.snapshot_inodes import is_history
+from master.access import fields, history, ownership_proofs, rewinds, rows
 from master.access.changes import CLOCK_ERROR_NS, ChangeRules
 from master.access.holdings import CACHED_SHARE, HoldingRules
 from master.access.scope import Scope, selected
@@ -45,7 +45,7 @@ from master.leases.sessions import LiveSessions
 from master.locks.table import LockTable
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import quota_use
+from master.state.quotas import quota_use
 from master.state.snapshots.scans import Scans
 from master.usage.retention import Retention
 
@@ -120,11 +120,11 @@ class VolumeAccess:
             trash.GetKeep: history.get_keep,
             CreateSnapshot: history.create_snapshot,
             ListSnapshots: history.list_snapshots,
-            _rewind.ListDifferences: _rewinds.list_differences,
-            _rewind.TraceFiles: _rewinds.trace_files,
-            _rewind.CompareFiles: _rewinds.compare_files,
-            _rewind.CheckGrowth: _rewinds.check_growth,
-            _rewind.FindWriters: _rewinds.find_writers,
+            rewind.ListDifferences: rewinds.list_differences,
+            rewind.TraceFiles: rewinds.trace_files,
+            rewind.CompareFiles: rewinds.compare_files,
+            rewind.CheckGrowth: rewinds.check_growth,
+            rewind.FindWriters: rewinds.find_writers,
         }
 
     def scope(self, credential: Credential) -> Scope:

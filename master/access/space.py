@@ -28,13 +28,16 @@ from functools import cache
 
 from dfs.errors import Code, Failure
 from dfs.messages.volumes import Volume
+from master.callbacks import required
 from master.chunks.servers import FREE_LEAST, Chunkservers
 from master.clients.disk_space import DiskSpace
-from master.connections import required
 from master.history import trash_limits
 from master.shared import Shared
-from master.state import credentials, quota_use, snapshots, trash, trash_usage, volumes
-from master.state.trash_usage import Load
+from master.state import snapshots, trash
+from master.state.quotas import quota_use
+from master.state.trash import trash_usage
+from master.state.trash.trash_usage import Load
+from master.state.volumes import credentials, volume_rows
 from master.usage.retention import Retention
 
 log = logging.getLogger(__name__)
@@ -101,7 +104,7 @@ class SpaceGuard:
 
     def look(self) -> None:
         now = self._clock.monotonic()
-        every = list(volumes.listed(self._tables))
+        every = list(volume_rows.listed(self._tables))
         is_full = bool(every) and self._is_cluster_full(MARGIN)
         if self.frees_space(is_full and self._may_want_room()):
             is_full = False

@@ -13,15 +13,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache, partial
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Code, ignoring
-from dfs.namespace import extents
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace import extents
 from master.chunks.servers import Chunkservers
 from master.leases.leases import Leases
 from master.leases.sessions import STALL_S, LiveSessions
 from master.shared import Shared
-from master.state import credentials, queries
+from master.state import queries
 from master.state.records import Chunk
+from master.state.volumes import credentials
 
 log = logging.getLogger(__name__)
 

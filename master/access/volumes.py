@@ -7,13 +7,14 @@ from itertools import islice
 
 from dfs.messages.credentials import CredentialState
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.access.space import SpaceGuard
 from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
 from master.shared import Shared
-from master.state import credentials, quota_use, volume_holds, volumes
+from master.state.quotas import quota_use
+from master.state.volumes import credentials, volume_holds, volume_rows
 
 PAGE_VOLUMES = 500
 
@@ -32,7 +33,7 @@ class VolumeService:
 
     def _list(self, request: Request) -> Volumes:
         message: GetVolumes = request.message
-        found = list(islice(volumes.listed(self._tables, max(0, message.after)), PAGE_VOLUMES))
+        found = list(islice(volume_rows.listed(self._tables, max(0, message.after)), PAGE_VOLUMES))
         paths = paths_found_soon(self._tables, [volume.inode for volume in found])
         names = defaultdict[int, list[str]](list)
         for record in credentials.records(self._tables):
@@ -53,7 +54,7 @@ class VolumeService:
                 retained_max=volume.retained_limit(quota.bytes_max),
                 credentials=tuple(names[volume.inode]),
                 blocked=self._space.why_blocked(volume.inode),
-                region=volumes.region_of(self._tables, volume.inode),
+                region=volume_rows.region_of(self._tables, volume.inode),
                 hold=volume_holds.of_tag(self._tables, volume.inode),
             )
             listed.append(status)

@@ -20,11 +20,11 @@ from dfs.client.masters.direct_queries import ask_all, conversing, leader_or_new
 from dfs.config import Client, Master
 from dfs.errors import Code, Failure, printable
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump, GetRecovery, RecoveryStatus
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 from dfs.runtime import Env
-from master.backup import _space
 from master.backup import format as dump
-from master.backup._changes import Restored
+from master.backup import space
+from master.backup.changes import Restored
 from master.backup.dumps import header_of, reading
 from master.backup.format import End, Header, Reader
 from master.backup.opening import check_cluster, check_state, verified_state
@@ -158,7 +158,7 @@ async def check(env: Env, path: str) -> dict[str, Any]:
     """
     restored = Restored(env.disk, path)
     restored.verify()
-    facts = _facts(restored.dump_header, restored.ends[0], _space.size_of(env.disk, restored.dump))
+    facts = _facts(restored.dump_header, restored.ends[0], space.size_of(env.disk, restored.dump))
     if restored.changes:
         reached = {"applied": restored.header.applied, "time_ns": restored.header.time_ns}
         facts["changes"] = {"files": len(restored.changes), **reached}

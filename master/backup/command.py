@@ -33,7 +33,7 @@ from dfs.errors import Failure
 from dfs.messages.recovery import RecoveryStatus
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
-from master.backup import _changes, actions, refounding
+from master.backup import actions, changes, refounding
 
 R = TypeVar("R")
 STDOUT = "-"
@@ -169,7 +169,7 @@ def load(file: str, config_path: str, without_changes: bool, yes: bool) -> int:
 
 def _with_changes(file: str) -> str:
     """Return the last file of changes beside a dump, or else the file itself."""
-    return _changes.newest_after(RealEnv("meta").disk, file) or file
+    return changes.newest_after(RealEnv("meta").disk, file) or file
 
 
 _NEXT = """next:

@@ -1,7 +1,7 @@
 """Makes, verifies and sends the dumps of a running master.
 
 They are made on request, and regularly. A large regular one is continued by files of changes
-(`master.backup._recorder`), for as long as `master.backup._retention` says.
+(`master.backup.recorder`), for as long as `master.backup.retention` says.
 
 Every master makes dumps of its own state, so that each surviving disk has some. First the state
 file is copied. LMDB can do this during reads and writes, and the copy has the state of one applied
@@ -41,27 +41,28 @@ from dfs import __version__
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump
-from dfs.namespace.records import FORMAT
-from dfs.rpc import Handlers, Reply, Request
+from dfs.net.rpc import Handlers, Reply, Request
+from dfs.rules.namespace.records import FORMAT
 from dfs.runtime import Env
 from dfs.runtime.disk import Disk
 from dfs.runtime.write_ahead_log import LOG_BYTES
-from master.backup import _changes, _file_names, _retention, _space
+from master.backup import changes as backup_changes
+from master.backup import file_names, retention, space
 from master.backup import format as dump
-from master.backup._directory import Directory
-from master.backup._recorder import Recorder
+from master.backup.directory import Directory
 from master.backup.format import Header, Reader
+from master.backup.recorder import Recorder
 from master.raft import RaftNode, formats
 from master.raft.membership import applied_index, lineage, stored_members
 from master.raft.snapshots import remove_store
-from master.state import shards
 from master.state.level import level_of
+from master.state.volumes import shards
 from master.store import JOURNAL, META, Store
 
 log = logging.getLogger(__name__)
 
-DIRECTORY = _space.DIRECTORY
-SUFFIX, PARTIAL = _file_names.DUMP_SUFFIX, ".dump.new"
+DIRECTORY = space.DIRECTORY
+SUFFIX, PARTIAL = file_names.DUMP_SUFFIX, ".dump.new"
 BY_CLOCK, ASKED, AFTER = "snapshot", "asked", "after"
 AFTER_APART_S = 300.0  # the least time between two dumps that follow snapshots
 COPY = "copying.mdb"
@@ -145,7 +146,7 @@ class Dumps:
     async def _save(self, kind: str) -> bool:
         """Write the changes if that is enough, and else a dump. Returns whether either was done."""
         size_bytes, age_s = self._recorder.dump_bytes, self._age_s(self._recorder.dump)
-        is_due = _retention.is_dump_due(self._limits, dump_bytes=size_bytes, age_s=age_s)
+        is_due = retention.is_dump_due(self._limits, dump_bytes=size_bytes, age_s=age_s)
         if kind == BY_CLOCK and is_due:
             return await self._make_one(kind) or await self._continue_dump()
         return await self._continue_dump() or await self._make_one(kind)
@@ -201,7 +202,7 @@ class Dumps:
         return min(max(interval_s - self._age_s(last_files[-1]), 1.0), interval_s)
 
     def _age_s(self, name: str) -> float:
-        return (self._env.clock.wall_ns() - _file_names.time_of(name)) / 1e9
+        return (self._env.clock.wall_ns() - file_names.time_of(name)) / 1e9
 
     # -- handlers
 
@@ -248,7 +249,7 @@ class Dumps:
         if self._failed is not None and message.name == self._failed[0]:
             failure = self._failed[1]
             raise Failure(failure.code, failure.message, errno=failure.errno)
-        if _file_names.parse_changes(message.name):
+        if file_names.parse_changes(message.name):
             text = "a file of changes cannot be fetched: leave out --name for the present state"
             raise Failure(Code.CONFIG, f"{text}, or copy {self._directory} from that master")
         if message.name not in self._files.dumps():
@@ -282,7 +283,7 @@ class Dumps:
         usable = [str(name) for number, name in changes if name.number == number]
         for name in reversed(usable):
             with suppress(OSError, Failure):
-                header = _changes.header_of(self._env.disk, f"{self._directory}/{name}")
+                header = backup_changes.header_of(self._env.disk, f"{self._directory}/{name}")
                 return replace(
                     about,
                     last_changes=name,
@@ -296,9 +297,9 @@ class Dumps:
 
     def _new_name(self, kind: str) -> str:
         now_ns, making = self._env.clock.wall_ns(), self._making
-        name = f"{kind}-{_file_names.stamp(now_ns)}{SUFFIX}"
+        name = f"{kind}-{file_names.stamp(now_ns)}{SUFFIX}"
         if making is not None and making.name == name:  # two requests within a millisecond
-            return f"{kind}-{_file_names.stamp(now_ns + 1_000_000)}{SUFFIX}"
+            return f"{kind}-{file_names.stamp(now_ns + 1_000_000)}{SUFFIX}"
         return name
 
     async def _make_one(self, kind: str) -> bool:
@@ -373,13 +374,13 @@ class Dumps:
             self._recorder.note_dump(total_bytes, budget_bytes=self._budget_bytes(total_bytes))
 
     def _budget_bytes(self, dump_bytes: int) -> int:
-        return _retention.budget_bytes(self._limits, dump_bytes)
+        return retention.budget_bytes(self._limits, dump_bytes)
 
     def _free_space_for_copy(self, state_bytes: int) -> None:
         """Raises Failure if the dump would not fit even without all old ones."""
         reserve_bytes = self._limits.snapshot_reserve_bytes
         sizes = {"state_bytes": state_bytes, "reserve_bytes": reserve_bytes}
-        if lacking := _space.lacking_bytes(self._env.disk, self._config.data_dir, **sizes):
+        if lacking := space.lacking_bytes(self._env.disk, self._config.data_dir, **sizes):
             raise self._files.no_space(lacking)
         self._files.free_space(2 * state_bytes + reserve_bytes)
 
@@ -435,7 +436,7 @@ class Dumps:
 
     async def _delete_surplus(self, kind: str, *, newest: str) -> None:
         try:
-            pruning = partial(self._prune, kind, _file_names.time_of(newest))
+            pruning = partial(self._prune, kind, file_names.time_of(newest))
             await self._env.run_blocking(pruning, "dump")
         except OSError as error:  # they go after the next one
             log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
@@ -443,11 +444,11 @@ class Dumps:
     def _prune(self, kind: str, newest_ns: int) -> None:
         files = self._files
         if kind != BY_CLOCK:
-            files.remove(_file_names.oldest_first(files.dumps(kind), newest_ns)[:-_ASKED_KEPT])
+            files.remove(file_names.oldest_first(files.dumps(kind), newest_ns)[:-_ASKED_KEPT])
             return
         surplus = files.surplus(kind, newest_ns)
         expired_ns = max((at for at in surplus.values() if at <= newest_ns), default=0)
-        expired = [one for one in files.dumps(AFTER) if _file_names.time_of(one) < expired_ns]
+        expired = [one for one in files.dumps(AFTER) if file_names.time_of(one) < expired_ns]
         files.remove([*surplus, *expired])
 
 

@@ -47,9 +47,9 @@ import msgpack
 import xxhash
 
 from dfs.errors import Code, Failure, unknown_format
-from dfs.namespace.records import FORMAT as STATE_FORMAT
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace.records import FORMAT as STATE_FORMAT
 from dfs.runtime.disk import File
-from dfs.upgrade.levels import HIGHEST
 from master.state import digest
 from master.state.digest import Pair, StateDigest
 from master.tables import STATE_TABLES

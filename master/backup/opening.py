@@ -16,14 +16,14 @@ from functools import partial
 
 from dfs.config import Master
 from dfs.errors import Code, Failure, unknown_format
-from dfs.namespace.records import FORMAT
-from dfs.rpc import wrong_cluster
+from dfs.migrate.directories import explained
+from dfs.net.rpc import wrong_cluster
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace.records import FORMAT
 from dfs.runtime import Env
-from dfs.upgrade.directories import explained
-from dfs.upgrade.levels import HIGHEST
 from master.raft.membership import check_format, cluster, founding
-from master.state import shards
 from master.state.records import COUNTERS_BYTES, COUNTERS_KEY, FORMAT_KEY
+from master.state.volumes import shards
 from master.store import Store
 from master.tables import COUNTERS, SETTINGS
 

@@ -34,10 +34,10 @@ from dataclasses import dataclass, replace
 
 from dfs.config import Master
 from dfs.errors import Code, Failure
+from dfs.rules.levels import SPEED
 from dfs.runtime import Env, WriteBatch
 from dfs.runtime.disk import Disk
-from dfs.upgrade.levels import SPEED
-from master.backup._changes import Restored
+from master.backup.changes import Restored
 from master.backup.dumps import header_of
 from master.backup.format import Header
 from master.backup.opening import STATE, check_cluster, check_shard, check_state, lock_directory
@@ -47,11 +47,11 @@ from master.raft.journal import StoreJournal
 from master.raft.membership import applied_index, founding
 from master.raft.snapshots import remove_store
 from master.state import StateMachine, queries, recovery
-from master.state.credential_commands import suspend_all
 from master.state.founding import renew_id
 from master.state.level import level_of
 from master.state.recovery import Recovering
 from master.state.transaction import Transaction
+from master.state.volumes.credential_commands import suspend_all
 from master.store import JOURNAL, MEMBERS, META, RAFT_TABLES, Store
 
 log = logging.getLogger(__name__)

@@ -23,9 +23,9 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ListedReplica
-from dfs.namespace.records import key, key2, key_number
-from dfs.namespace.tables import Tables
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.rules.namespace.records import key, key2, key_number
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.check.bodies import Bodies
 from master.check.collector import FindingCollector

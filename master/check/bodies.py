@@ -15,12 +15,12 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from dfs.chunk.handles import is_piece
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.packs import Body, CheckBody, CheckRecipes, LeftOut, PackedChunk, WrongParts
-from dfs.namespace.records import decode_blob, key2
-from dfs.namespace.tables import Tables
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk.handles import is_piece
+from dfs.rules.namespace.records import decode_blob, key2
+from dfs.rules.namespace.tables import Tables
 from master.check.collector import FindingCollector
 from master.check.packs import readable
 from master.check.replicas import Row, Servers, lost_blocks, serving
@@ -28,9 +28,9 @@ from master.chunks.servers import Chunkservers
 from master.packs.placing import Placing
 from master.scanning.findings import Found, Kind, Rebuild, Rewrite
 from master.shared import Shared
-from master.state import packs, storage_classes, unreadable_packs
-from master.state.chunkmap import find_chunk
-from master.state.packs import Pack
+from master.state.chunks.chunkmap import find_chunk
+from master.state.packs import pack_rows, storage_classes, unreadable_packs
+from master.state.packs.pack_rows import Pack
 from master.tables import SETTINGS
 
 RECIPES_AT_ONCE = 64
@@ -65,8 +65,8 @@ class Bodies:
 
     async def check(self, copy: Tables, *, deep: bool) -> None:
         """Judge the packs that the copy of the state has."""
-        for seen, (number, _) in enumerate(packs.after(copy), 1):
-            pack = readable(packs.find, self._tables, number)
+        for seen, (number, _) in enumerate(pack_rows.after(copy), 1):
+            pack = readable(pack_rows.find, self._tables, number)
             if pack is not None and self._collector.in_scope(Found(Kind.IN_FLUX, "", pack=number)):
                 await self._check_pack(pack, deep=deep)
             if not seen % PAUSE_ROWS:
@@ -97,7 +97,7 @@ class Bodies:
                     self._collector.add(Found(Kind.IN_FLUX, text, pack=pack.number))
 
     def _is_present(self, body: Body) -> bool:
-        pack = readable(packs.find, self._tables, body.pack)
+        pack = readable(pack_rows.find, self._tables, body.pack)
         return pack is not None and pack.body == body
 
     def _readers(self, storage_class: int, buckets: Sequence[str]) -> list[int]:
@@ -175,7 +175,9 @@ class Bodies:
     async def _read_back(self, pack: Pack) -> None:
         """Read the chunks whose recipes are in this pack."""
         after = 0
-        while page := list(islice(packs.users(self._tables, pack.number, after), RECIPES_AT_ONCE)):
+        while page := list(
+            islice(pack_rows.users(self._tables, pack.number, after), RECIPES_AT_ONCE)
+        ):
             after = page[-1][0]
             failed = await self._read(pack, [handle for handle, _ in page])
             if failed:
@@ -192,7 +194,9 @@ class Bodies:
         chunks = tuple(self._recipes(pack.number, handles))
         if not chunks:
             return []
-        used = (readable(packs.find, self._tables, n) for chunk in chunks for n, _ in chunk.uses)
+        used = (
+            readable(pack_rows.find, self._tables, n) for chunk in chunks for n, _ in chunk.uses
+        )
         buckets = [one.body.bucket for one in used if one]
         answer = await self._order(pack.storage_class, buckets, CheckRecipes(chunks))
         same = [chunk.handle for chunk in self._recipes(pack.number, handles) if chunk in chunks]
@@ -201,7 +205,7 @@ class Bodies:
     def _recipes(self, number: int, handles: Sequence[int]) -> Iterator[PackedChunk]:
         for chunk in (readable(find_chunk, self._tables, handle) for handle in handles):
             if chunk and (packing := chunk.packing) and packing.pack == number:
-                keys = ((n, packs.USES + key2(n, chunk.handle)) for n in packing.packs)
+                keys = ((n, pack_rows.USES + key2(n, chunk.handle)) for n in packing.packs)
                 rows = ((n, self._tables.get(SETTINGS, at)) for n, at in keys)
                 uses = tuple((n, decode_blob(row) if row else b"") for n, row in rows)
                 yield PackedChunk(

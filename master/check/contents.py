@@ -12,11 +12,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from dfs.chunk.checksums import checksum
-from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace import extents
-from dfs.namespace.records import (
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.chunk.handles import is_of_pack, number_of
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.records import (
     IDENTITY_SUFFIX,
     Extent,
     Inode,
@@ -26,14 +26,14 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.check.overlays import Maps, impossible_map
 from master.check.packs import PackRows, impossible_packing
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, about_chunk, decoded
 from master.state import records
-from master.state.chunkmap import ERASED_TAIL
+from master.state.chunks.chunkmap import ERASED_TAIL
 from master.state.commands import AdjustInode, MendRecords
 from master.state.identities.records import Version
 from master.state.records import Chunk

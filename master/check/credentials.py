@@ -11,13 +11,14 @@ from functools import partial
 
 from dfs.messages.credentials import Credential, CredentialRecord
 from dfs.messages.volumes import Volume
-from dfs.namespace.records import decode_blob, key, key_number
-from dfs.namespace.tables import Tables
-from dfs.rpc.codec import decode_as
+from dfs.net.rpc.codec import decode_as
+from dfs.rules.namespace.records import decode_blob, key, key_number
+from dfs.rules.namespace.tables import Tables
 from master.scanning import findings
 from master.scanning.findings import Event, Kind, Unreadable, decoded
-from master.state import credentials, remains, reservations, volumes
+from master.state import remains
 from master.state.records import decode_number
+from master.state.volumes import credentials, reservations, volume_rows
 from master.tables import SESSIONS, SETTINGS
 
 # Gets the rest of a key and its value. Returns what is wrong with a readable record, or "".
@@ -30,8 +31,8 @@ def check_credentials(tables: Tables) -> Iterator[Event]:
         credentials.BY_SESSION: _session,
         reservations.PREFIX: _reservation,
         remains.PREFIX: _remains,
-        volumes.VOLUMES: _volume,
-        volumes.KEPT: _kept_inode,
+        volume_rows.VOLUMES: _volume,
+        volume_rows.KEPT: _kept_inode,
     }
     for prefix, check in checks.items():
         for at, value in tables.scan(SETTINGS, prefix, prefix + b"\xff"):

@@ -18,8 +18,8 @@ from collections.abc import Iterator, Mapping
 from xxhash import xxh3_64_intdigest
 
 from dfs.layout import ROOT_INODE
-from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.check.names import Misplaced, drop_name, unname
 from master.scanning import findings

@@ -7,8 +7,8 @@ from contextlib import suppress
 from functools import partial
 
 from dfs.messages.mirror import Site
-from dfs.namespace.records import key
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import Tables
 from master.check.contents import Extents
 from master.check.past import starting_with
 from master.leases.dry_run import Scratch
@@ -16,8 +16,8 @@ from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state.mirror import landing, records
 from master.state.mirror.commands import LandRows, Marked
+from master.state.packs.storage_classes import decode_row
 from master.state.records import decode_number
-from master.state.storage_classes import decode_row
 from master.state.transaction import Transaction
 from master.tables import CHUNKS, SETTINGS
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
-from dfs.namespace.records import (
+from dfs.rules.namespace.records import (
     FIRST_COOKIE,
     Inode,
     decode_entry,
@@ -22,7 +22,7 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.check.volumes import check_border
 from master.scanning import findings

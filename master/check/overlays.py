@@ -11,18 +11,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from dfs.chunk import bitmaps
-from dfs.chunk.handles import is_of_pack
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.namespace.records import Extent, key, key_number
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.handles import is_of_pack
+from dfs.rules.namespace.records import Extent, key, key_number
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
-from master.state import past, snapshots
+from master.state import snapshots
 from master.state.commands import MendRecords
-from master.state.past import Old
 from master.state.records import Chunk, is_possible_map
+from master.state.snapshots import past
+from master.state.snapshots.past import Old
 
 LOSSES = (Kind.LOST_CHUNK, Kind.DAMAGED_RANGE)
 

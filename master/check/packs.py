@@ -1,7 +1,7 @@
 """Checks the rows of packs and classes against each other, and finds the files of lost packs.
 
-The invariants are those of `master.state.packs` and `master.state.packing`. Each row is compared
-with those that it names, by lookups, so the memory grows only with what is wrong.
+The invariants are those of `master.state.packs.pack_rows` and `master.state.packs.packing`. Each
+row is compared with those that it names, by lookups, so the memory grows only with what is wrong.
 
 A repair never makes a pack lose an item that a chunk may need. Which items a chunk uses is known
 only from its recipe, so a lost `uses` row is restored with all items of the pack.
@@ -18,25 +18,26 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from dfs.chunk import item_sets
-from dfs.chunk.handles import is_of_pack, is_piece, number_of
-from dfs.chunk.redundancy import NO_COPIES, ONE_PIECE
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import FoundBody
-from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
-from dfs.namespace.tables import Tables
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.chunk import item_sets
+from dfs.rules.chunk.handles import is_of_pack, is_piece, number_of
+from dfs.rules.chunk.redundancy import NO_COPIES, ONE_PIECE
+from dfs.rules.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key2, key_number
+from dfs.rules.namespace.tables import Tables
 from master.check.overlays import all_extents
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
-from master.state import _tiering_records, leftovers, packs, records, snapshots
-from master.state.chunkmap import find_chunk
+from master.state import records, snapshots
+from master.state.chunks.chunkmap import find_chunk
 from master.state.commands import MendRecords, RecordChange
-from master.state.leftovers import Search
-from master.state.packs import HOOKS, OBJECTS, PACKS, USES, Pack
+from master.state.packs import leftovers, pack_rows, tiering_records
+from master.state.packs.leftovers import Search
+from master.state.packs.pack_rows import HOOKS, OBJECTS, PACKS, USES, Pack
+from master.state.packs.storage_classes import CLASSES, decode_row
 from master.state.records import Chunk
-from master.state.storage_classes import CLASSES, decode_row
 from master.tables import CHUNKS, SETTINGS
 
 T = TypeVar("T")
@@ -89,7 +90,7 @@ class PackRows:
         if catalog is not None and chunk.handle >= catalog.frontier and not chunk.shared:
             yield dataclasses.replace(found, text=f"{chunk.about} is packed, but may change")
         unchanged = self._unchanged(CHUNKS, key(chunk.handle))
-        for at in packs.hook_keys(chunk.handle, packing):
+        for at in pack_rows.hook_keys(chunk.handle, packing):
             if self.tables.get(SETTINGS, at) is None:
                 remedy = MendRecords(
                     (findings.put(SETTINGS, at, None, encode_blob(b"")), unchanged)
@@ -99,7 +100,7 @@ class PackRows:
         for number in packing.packs:
             if self.tables.get(SETTINGS, PACKS + key(number)) is None:
                 self._lost[number] = "is not in the chunk map"
-            elif pack := readable(packs.find, self.tables, number):
+            elif pack := readable(pack_rows.find, self.tables, number):
                 yield from self._of_use(chunk, pack, found)
 
     def _of_use(self, chunk: Chunk, pack: Pack, found: Found) -> Iterator[Found]:
@@ -124,7 +125,7 @@ class PackRows:
 
     def _of_part(self, part: Chunk) -> Iterator[Found]:
         is_there = self.tables.get(SETTINGS, PACKS + key(part.inode)) is not None
-        pack = readable(packs.find, self.tables, part.inode)
+        pack = readable(pack_rows.find, self.tables, part.inode)
         if not is_there or (pack is not None and part.handle not in pack.body.handles):
             yield findings.about_chunk(Kind.STRAY_CHUNK, f"{part.about} belongs to no pack", part)
 
@@ -149,7 +150,7 @@ class PackRows:
 
     def _check_statistics(self) -> Iterator[Event]:
         """A damaged record of two-way tiers is dropped: it is counted anew."""
-        for prefix, row in _tiering_records.KINDS:
+        for prefix, row in tiering_records.KINDS:
             for at, value in self.tables.scan(SETTINGS, prefix, prefix + b"\xff" * 32):
                 yield 1
                 try:
@@ -194,7 +195,7 @@ class PackRows:
     def _check_hook(self, at: bytes, value: bytes) -> Iterator[Found]:
         handle = NUMBER_END - key_number(at, len(at) - 8)
         chunk = readable(find_chunk, self.tables, handle)
-        if not (chunk and chunk.packing and at in packs.hook_keys(handle, chunk.packing)):
+        if not (chunk and chunk.packing and at in pack_rows.hook_keys(handle, chunk.packing)):
             text = f"a hook leads to chunk {handle:x}, which does not have it"
             yield self._stray(text, at, value, max(0, handle))
 
@@ -211,7 +212,7 @@ class PackRows:
         self.top_handle = max(self.top_handle, body.pack, body.number)
         yield from self.of_class(pack.storage_class, about, found)
         yield from self._check_parts(pack)
-        noted_at = packs.object_key(body.bucket, body.number)
+        noted_at = pack_rows.object_key(body.bucket, body.number)
         if body.bucket and (noted := self.tables.get(SETTINGS, noted_at)):
             remedy = MendRecords(
                 (findings.drop(SETTINGS, noted_at, noted), self._unchanged(SETTINGS, at))
@@ -325,7 +326,7 @@ def files_of(
 
 def find_packs(tables: Tables, inodes: Mapping[int, None], found: dict[int, None]) -> Iterator[int]:
     """Add the packs that these files need, now or in a snapshot, to `found`."""
-    for handle, row_key, _ in all_extents(tables) if next(packs.after(tables), None) else ():
+    for handle, row_key, _ in all_extents(tables) if next(pack_rows.after(tables), None) else ():
         yield 1
         for chunk in _needed(tables, handle) if key_number(row_key) in inodes else ():
             found.update(dict.fromkeys(chunk.packing.packs if chunk.packing else ()))

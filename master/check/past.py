@@ -7,7 +7,7 @@ other: that would walk all files for each snapshot.
 An entry of the index whose record is lost is the only trace of a changed snapshot. So it stays.
 
 No repair deletes an old row. One that is missing in the index is given to the sweep, which hands it
-to the snapshot that needs it (`master.state.past`).
+to the snapshot that needs it (`master.state.snapshots.past`).
 """
 
 from __future__ import annotations
@@ -18,20 +18,29 @@ from contextlib import suppress
 from functools import partial
 from types import MappingProxyType
 
-from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace import records as rows
-from dfs.namespace.records import FORMAT, NUMBER_END, Extent, Inode, key, key_number
-from dfs.namespace.tables import Readable
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace import records as rows
+from dfs.rules.namespace.records import FORMAT, NUMBER_END, Extent, Inode, key, key_number
+from dfs.rules.namespace.tables import Readable
 from master import tables as names
 from master.check.contents import Extents
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
-from master.state import past, snapshots
+from master.state import snapshots
 from master.state.commands import MendRecords
-from master.state.past import INDEX, PAST, Old
 from master.state.records import encode_number
-from master.state.snapshots import BY_NAME, BY_NUMBER, BY_SLOT, CATALOG, DELETING, Catalog, Record
+from master.state.snapshots import (
+    BY_NAME,
+    BY_NUMBER,
+    BY_SLOT,
+    CATALOG,
+    DELETING,
+    Catalog,
+    Record,
+    past,
+)
+from master.state.snapshots.past import INDEX, PAST, Old
 from master.tables import SETTINGS
 
 _MARK = bytes([FORMAT])

@@ -8,14 +8,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from dfs.namespace.quotas import uses
-from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.quotas import uses
+from dfs.rules.namespace.records import Inode, key, key_number
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
 from master.state.commands import MendRecords
-from master.state.quota_use import Quota, decode_reservation
+from master.state.quotas.quota_use import Quota, decode_reservation
 
 _COUNTS = ("files_used", "bytes_used", "promised_files", "promised_bytes")
 

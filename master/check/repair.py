@@ -17,8 +17,8 @@ from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import ReplicaReport, ReportReplicas
 from dfs.messages.common import Refused
 from dfs.messages.packs import Body
-from dfs.namespace.records import key2, key_number
-from dfs.namespace.tables import ROW_TABLES
+from dfs.rules.namespace.records import key2, key_number
+from dfs.rules.namespace.tables import ROW_TABLES
 from master import tables as names
 from master.check.audit import Audit
 from master.leases.leases import Leases

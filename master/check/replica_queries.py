@@ -14,7 +14,7 @@ import trio
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages.chunks import ListedReplica, ListReplicas, ReplicaPage
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -15,10 +15,10 @@ from functools import reduce
 from operator import and_
 
 from dfs.admin.formatting import counted
-from dfs.chunk.handles import is_of_pack, number_of
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, runs_in
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
+from dfs.rules.chunk.handles import is_of_pack, number_of
 from master.scanning.findings import Discard, Found, Kind, ResyncChunk, about_chunk
 from master.state.records import Chunk
 

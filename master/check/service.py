@@ -25,11 +25,11 @@ from dfs.messages.checking import (
 )
 from dfs.messages.common import Done
 from dfs.messages.packs import Body
-from dfs.rpc import Handlers, Pool, Request
+from dfs.net.rpc import Handlers, Pool, Request
+from master.callbacks import required
 from master.check.audit import Audit
 from master.check.repair import FindingRepair
 from master.chunks.servers import Chunkservers
-from master.connections import required
 from master.leases.leases import Leases
 from master.shared import Shared
 

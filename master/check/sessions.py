@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from dfs.namespace.records import NUMBER_END, Inode, key, key2, key_number
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.records import NUMBER_END, Inode, key, key2, key_number
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded

@@ -12,15 +12,15 @@ from contextlib import suppress
 from dataclasses import replace
 
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.records import Extent, key, key_number
-from dfs.namespace.tables import EXTENTS, Readable
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.records import Extent, key, key_number
+from dfs.rules.namespace.tables import EXTENTS, Readable
 from master.scanning.findings import Found, Unreadable, decoded
 from master.scanning.paths import Paths, find_below
-from master.state import past, snapshots
-from master.state.past import AsOf, Old
+from master.state import snapshots
 from master.state.records import Chunk
-from master.state.snapshots import Record
+from master.state.snapshots import Record, past
+from master.state.snapshots.past import AsOf, Old
 from master.tables import CHUNKS
 
 SEARCHED_MAX = 8  # snapshots in which names are searched; each search reads all names

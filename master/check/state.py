@@ -16,10 +16,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
 
-from dfs.chunk.handles import number_of
 from dfs.layout import ROOT_INODE
-from dfs.namespace.records import Inode, key, key_number, new_inode
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk.handles import number_of
+from dfs.rules.namespace.records import Inode, key, key_number, new_inode
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.check import contents, mirror
 from master.check.contents import Chunks, Extents, Record

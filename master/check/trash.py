@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from dfs.namespace.records import key, key_number
-from dfs.namespace.tables import INODES, Readable
+from dfs.rules.namespace.records import key, key_number
+from dfs.rules.namespace.tables import INODES, Readable
 from master.check.past import starting_with
 from master.scanning import findings
 from master.scanning.findings import Event, Found, Kind, Unreadable, decoded
-from master.state import evictions, name_ages, trash_usage
-from master.state.trash import Lost, openings, records, trees
-from master.state.trash_usage import Share
+from master.state.activity import evictions
+from master.state.trash import Lost, name_ages, openings, records, trash_usage, trees
+from master.state.trash.trash_usage import Share
 from master.tables import SETTINGS
 
 _INDEXES = (records.BY_TIME, records.BY_INODE, trash_usage.BY_USER)

@@ -12,19 +12,20 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from dfs.admin.formatting import human_bytes
-from dfs.chunk import bitmaps
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import GetDataMap
-from dfs.namespace import extents
-from dfs.namespace.records import Inode
-from dfs.namespace.tables import Tables
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.rules.chunk import bitmaps
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.records import Inode
+from dfs.rules.namespace.tables import Tables
 from master.check.replicas import Row
 from master.scanning.findings import Found, Kind, about_chunk
 from master.shared import Shared
-from master.state import snapshots, volumes
+from master.state import snapshots
 from master.state.records import Chunk
+from master.state.volumes import volume_rows
 
 TOLERATED_BLOCKS = 4
 SUSPECTS_MAX = 100_000
@@ -40,7 +41,9 @@ def check_border(tables: Tables, directory: Inode, name: bytes, child: Inode) ->
 
 
 def _ready_volume(tables: Tables, tag: int) -> int:
-    return next((one for one in volumes.tags_from(tables, tag) if volumes.is_ready(tables, one)), 0)
+    return next(
+        (one for one in volume_rows.tags_from(tables, tag) if volume_rows.is_ready(tables, one)), 0
+    )
 
 
 class UncountedBlocks:
@@ -49,7 +52,7 @@ class UncountedBlocks:
     def __init__(self, shared: Shared, pool: Pool) -> None:
         self._shared = shared
         self._pool = pool
-        self._has_volumes = volumes.exist(shared.tables)
+        self._has_volumes = volume_rows.exist(shared.tables)
         self._suspects: list[tuple[Chunk, int]] = []  # each with the server of its longest replica
 
     def note(self, tables: Tables, row: Row) -> None:
@@ -93,6 +96,6 @@ def _excess(tables: Tables, chunk: Chunk, blocks: int) -> int:
             is_fixed = chunk.shared or chunk.handle < snapshots.catalog(tables).frontier
             if is_fixed and extent.cut_bytes is not None:
                 return 0  # others still need what was truncated
-            if volumes.nearest(tables, volumes.tag_of(tables, chunk.inode)):
+            if volume_rows.nearest(tables, volume_rows.tag_of(tables, chunk.inode)):
                 return blocks - extent.blocks
     return 0

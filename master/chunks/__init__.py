@@ -1,6 +1,6 @@
 """The leader keeps enough replicas of every chunk, and knows where they are.
 
-- `dfs.chunk.redundancy` says how many replicas are enough.
+- `dfs.rules.chunk.redundancy` says how many replicas are enough.
 - `servers` knows the chunkservers and sends them orders. `fleet` judges them for repair, and
   `placement` chooses servers for new chunks.
 - `reports` and `replica_audit` find missing or wrong replicas; `replica_notes` lists them.

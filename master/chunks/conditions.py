@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from dfs._recent import Recent
-from dfs.messages._health import STUCK_S, Evidence, ServerVerdict
+from dfs.caches.recent import Recent
 from dfs.messages.common import Done
+from dfs.messages.health import STUCK_S, Evidence, ServerVerdict
 
 OUTAGES_S = 600.0  # for how long an outage counts
 _OUTAGES_MAX = 64

@@ -29,8 +29,9 @@ from dfs.config import MasterLimits
 from dfs.errors import Failure
 from master.chunks.servers import Chunkservers, LiveServer
 from master.shared import Shared
-from master.state import leftovers, queries
+from master.state import queries
 from master.state.commands import ForgetDeletions
+from master.state.packs import leftovers
 from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)

@@ -37,7 +37,6 @@ from typing import Any, Protocol
 
 import trio
 
-from dfs.chunk.handles import FILES_END, HandleSet, is_of_pack
 from dfs.errors import LEADS, Code, Failure, quoted
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import (
@@ -49,16 +48,18 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.metadata import GetChunks, Submit, SubmitDone
 from dfs.messages.recovery import GetRecovery, RecoveryStatus
-from dfs.namespace import extents
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import key
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.chunk.handles import FILES_END, HandleSet, is_of_pack
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import key
 from master import tables as names
 from master.chunks.overlay_recovery import WrittenOverlays
 from master.chunks.servers import Chunkservers
 from master.shared import Shared
-from master.state import deferred_sizes, queries
+from master.state import queries
 from master.state.commands import Adoption, AdoptReplicas, CloseEnd, EndRecovery
+from master.state.files import deferred_sizes
 from master.state.records import Base, Chunk
 from master.state.recovery import recovering
 from master.state.snapshots import damage

@@ -1,9 +1,9 @@
 """Assigns epochs to the disks that a chunkserver has had, and does not report now.
 
-The masters know each data directory by its identity, with its highest epoch (`chunkserver.epochs`).
-An absent directory gets a higher epoch, so that it counts as an old copy if it returns: its
-replicas may be made again on other disks of the server, with the same versions. The new epoch also
-says why it is absent:
+The masters know each data directory by its identity, with its highest epoch
+(`chunkserver.control.epochs`). An absent directory gets a higher epoch, so that it counts as an old
+copy if it returns: its replicas may be made again on other disks of the server, with the same
+versions. The new epoch also says why it is absent:
 
     a multiple of AWAY       it is missing. An empty directory may be its mount point
     a multiple of GIVEN_UP   the server has registered without it, and waited for no disk: an

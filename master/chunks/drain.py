@@ -19,7 +19,7 @@ import logging
 from dfs.errors import Failure
 from dfs.messages.chunks import ListReplicas, ReplicaPage
 from dfs.messages.cluster import DiskState, ServerMode
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
 from master.shared import Shared

@@ -20,8 +20,8 @@ import trio
 
 from dfs.errors import Failure
 from dfs.messages.cluster import ReplicaReport, ReportChunk
+from master.callbacks import required
 from master.chunks.servers import Chunkservers, LiveServer
-from master.connections import required
 from master.shared import Shared
 from master.state import queries
 from master.state.records import Chunk

@@ -18,9 +18,9 @@ from dataclasses import dataclass
 
 from dfs.config import MasterLimits
 from dfs.messages.cluster import ServerMode
-from dfs.namespace.tables import Tables
-from dfs.runtime._disk_errors import NO_INODES
-from master.chunks._repair_limits import count_disks
+from dfs.rules.namespace.tables import Tables
+from dfs.runtime.disk_errors import NO_INODES
+from master.chunks.repair_limits import count_disks
 from master.chunks.servers import STALLED_S, Chunkservers
 from master.shared import Shared
 from master.state import queries

@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from master.shared import Shared
-from master.state import queries, registry
+from master.state import queries
+from master.state.chunks import registry
 from master.state.commands import SetServer
 
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from functools import reduce
 from operator import and_
 
-from dfs.chunk import bitmaps
-from dfs.chunk.handles import is_piece
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.handles import is_piece
+from dfs.rules.namespace.tables import Tables
 from master.chunks.servers import Chunkservers
 from master.state import queries
 

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import astuple, dataclass
 
-from dfs.chunk.redundancy import Redundancy
+from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.replica_notes import Note
 from master.state.records import Chunk
 

@@ -15,16 +15,17 @@ from itertools import islice
 
 import trio
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import checksum, unpack_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReadTable, ReplicaTable
-from dfs.rpc import Pool
-from dfs.rpc.calls import Received
+from dfs.net.rpc import Pool
+from dfs.net.rpc.calls import Received
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import checksum, unpack_checksums
 from dfs.runtime.broadcast import Broadcast
 from master.shared import Shared
-from master.state import chunkmap, recovery
+from master.state import recovery
+from master.state.chunks import chunkmap
 from master.state.commands import AdoptReplicas
 from master.state.records import Chunk
 

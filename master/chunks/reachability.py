@@ -18,7 +18,7 @@ import logging
 import trio
 
 from dfs.errors import Failure
-from dfs.rpc import meet
+from dfs.net.rpc import meet
 from master.chunks.servers import STALLED_S, Chunkservers, LiveServer
 from master.shared import Shared
 

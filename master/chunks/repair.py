@@ -22,14 +22,14 @@ from math import inf
 
 import trio
 
-from dfs.chunk.handles import is_of_pack, is_piece
-from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
-from dfs.namespace import queries as namespace
-from master.chunks._copysets import SMALL_CLUSTER
-from master.chunks._sound_sets import SoundSets
+from dfs.rules.chunk.handles import is_of_pack, is_piece
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace import queries as namespace
+from master.callbacks import required
+from master.chunks.copysets import SMALL_CLUSTER
 from master.chunks.fleet import Fleet, FleetWatch, ServerView
 from master.chunks.repair_plan import (
     UNBOUNDED,
@@ -62,10 +62,11 @@ from master.chunks.repair_steps import RepairSteps
 from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
+from master.chunks.sound_sets import SoundSets
 from master.chunks.work_queue import Answer, Blocked, Group, Start, WorkKind
-from master.connections import required
 from master.shared import Shared
-from master.state import packs, queries, storage_classes
+from master.state import queries
+from master.state.packs import pack_rows, storage_classes
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -334,7 +335,7 @@ class Repair:
         if chunk is None or not is_repairable(chunk):
             return None
         if is_of_pack(handle):
-            pack = packs.find(self._tables, chunk.inode)
+            pack = pack_rows.find(self._tables, chunk.inode)
             end = pack.body.length_bytes if pack is not None else 0
         else:
             inode = namespace.find_inode(self._tables, chunk.inode)
@@ -367,7 +368,7 @@ class Repair:
     def _tier_of(self, chunk: Chunk) -> str:
         """The tier of a body's class. Damaged records must not stop its repair."""
         with suppress(Failure):
-            if is_of_pack(chunk.handle) and (pack := packs.find(self._tables, chunk.inode)):
+            if is_of_pack(chunk.handle) and (pack := pack_rows.find(self._tables, chunk.inode)):
                 one = storage_classes.find(self._tables, pack.storage_class)
                 return one.tier if one else ""
         return ""

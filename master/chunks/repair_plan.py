@@ -25,10 +25,10 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from dfs.chunk.redundancy import Redundancy
-from master.chunks import _copysets
-from master.chunks._repair_limits import copies_of
+from dfs.rules.chunk.redundancy import Redundancy
+from master.chunks import copysets
 from master.chunks.fleet import Fleet, ServerView
+from master.chunks.repair_limits import copies_of
 
 UNBOUNDED = 1 << 30  # as a limit of copies
 
@@ -213,7 +213,7 @@ def _best_placed(
         return []
     best = by_drawbacks[min(by_drawbacks)]
     former = [v for v in best if _has_had_it(v, needs)]
-    return [*former, *_copysets.completing(remaining, best, _tier_size(best[0].tier, fleet))]
+    return [*former, *copysets.completing(remaining, best, _tier_size(best[0].tier, fleet))]
 
 
 def _tier_size(tier: str, fleet: Fleet) -> int:
@@ -270,7 +270,7 @@ def _targets(
     best = _best_placed(needs, members.remaining, others, fleet)
     if not best or kind == RepairClass.ENDANGERED:
         return best, others
-    if _tier_size(best[0].tier, fleet) > _copysets.SMALL_CLUSTER:
+    if _tier_size(best[0].tier, fleet) > copysets.SMALL_CLUSTER:
         return best, []
     if best[0].tier == needs.tier:
         others = [v for v in others if v.tier == needs.tier]
@@ -314,7 +314,7 @@ def _dispensable(
 
 
 def _is_copyset(members: Sequence[ServerView], fleet: Fleet) -> bool:
-    return len(fleet) <= _copysets.SMALL_CLUSTER or any(
+    return len(fleet) <= copysets.SMALL_CLUSTER or any(
         one in _partners([v for v in members if v is not one], one.tier, fleet) for one in members
     )
 
@@ -322,7 +322,7 @@ def _is_copyset(members: Sequence[ServerView], fleet: Fleet) -> bool:
 def _partners(staying: Sequence[ServerView], tier: str, fleet: Fleet) -> Sequence[ServerView]:
     """The servers of a tier that make a copyset with these."""
     servers = [v for v in fleet.values() if v.tier == tier and not v.lost]
-    return _copysets.completing(staying, _copysets.apart(staying, servers), _tier_size(tier, fleet))
+    return copysets.completing(staying, copysets.apart(staying, servers), _tier_size(tier, fleet))
 
 
 # -- rebalancing
@@ -352,7 +352,7 @@ def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
     tiers: dict[tuple[str, str, int], dict[int, ServerView]] = {}
     sizes = Counter(view.tier for view in fleet.values())
     for view in fleet.values():
-        cell = _copysets.cell_of(view.id, sizes[view.tier])
+        cell = copysets.cell_of(view.id, sizes[view.tier])
         for machine in ("", view.machine):
             tiers.setdefault((view.tier, machine, cell), {})[view.id] = view
     shifts = filter(None, (find_shift(some, size_bytes, band) for some in tiers.values()))
@@ -385,7 +385,7 @@ def shift_for(shift: Shift, needs: Needs, fleet: Fleet, band: float) -> Shift | 
     In a large cluster the chunk stays on a copyset, and few lead from the source straight to the
     target. So a move may also go half of the way: from the source, or to the target.
     """
-    if shift.tier_size <= _copysets.SMALL_CLUSTER:
+    if shift.tier_size <= copysets.SMALL_CLUSTER:
         return shift if may_shift(shift, needs, fleet) else None
     members, tier = [fleet[s] for s in needs.servers if s in fleet], fleet[shift.target].tier
     givers = [v for v in members if _is_concerned(v, shift, fleet)]
@@ -404,7 +404,7 @@ def _is_concerned(view: ServerView, shift: Shift, fleet: Fleet) -> bool:
     target = fleet[shift.target]
     if _is_beside(target, [fleet[shift.source]]) and view.machine != target.machine:
         return False
-    cells = {_copysets.cell_of(server, shift.tier_size) for server in (view.id, target.id)}
+    cells = {copysets.cell_of(server, shift.tier_size) for server in (view.id, target.id)}
     return view.tier == target.tier and len(cells) == 1
 
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.config import MasterLimits
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace.tables import Tables
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import Holders
 from master.chunks.repair_plan import Needs, RepairClass, classify, is_unreadable, plan

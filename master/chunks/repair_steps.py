@@ -26,9 +26,9 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.shared import Shared
 from master.state import queries
+from master.state.chunks.replicas import next_version
 from master.state.commands import ChangeReplicas, RaiseCopies, ReplicaChange
 from master.state.records import Chunk
-from master.state.replicas import next_version
 
 RAISED_AT_ONCE = 1024  # chunks in one command
 JOIN_ATTEMPTS = 4  # a client may change the set at the same moment, more than once

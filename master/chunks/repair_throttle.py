@@ -4,7 +4,7 @@ The limit for the whole cluster is `repair_bytes_per_s`. The counters in the hea
 clients are busy. If they are, repair gets the share `repair_share` of all traffic, but at least
 `repair_floor_bytes_per_s`. Chunks with a single replica left always get half of the limit. The
 allowed rate is divided among the copies that may run at a time, so each copy throttles itself.
-`_repair_limits` lets the limit and the floor grow with the disks.
+`repair_limits` lets the limit and the floor grow with the disks.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 
 from dfs.config import MasterLimits
-from master.chunks._repair_limits import RepairLimits
+from master.chunks.repair_limits import RepairLimits
 
 _SMOOTHING = 0.3  # weight of the latest interval between two heartbeats
 

@@ -19,10 +19,10 @@ from bisect import bisect_left
 
 import trio
 
-from dfs import backoff
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import InspectReplica
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.tasks import backoff
 from master.chunks.repair import Repair
 from master.chunks.replica_notes import MISSING
 from master.chunks.resync import Resync

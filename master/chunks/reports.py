@@ -34,15 +34,16 @@ from dfs.messages.cluster import (
 )
 from dfs.messages.common import Done
 from dfs.messages.mirror import UNKNOWN_GRACE_MIN_S
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from master.callbacks import required
 from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
-from master.connections import required
 from master.shared import Shared
-from master.state import leftovers, queries
+from master.state import queries
 from master.state.mirror.records import is_mirror
+from master.state.packs import leftovers
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)

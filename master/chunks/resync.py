@@ -30,18 +30,18 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import InspectReplica, ReplicaState
 from dfs.messages.cluster import ServerMode, SettleChunk, Settled
 from dfs.messages.common import Refused
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from master.callbacks import required
 from master.chunks.early_reports import EarlyReports
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync_plan import FAILURES_MAX, Member, Order, Patience, Wait, decide
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind, WorkQueue
-from master.connections import required
 from master.shared import Shared
 from master.state import queries
+from master.state.chunks.replicas import LOSSES_MAX, next_version
 from master.state.commands import ChangeReplicas, ReplicaChange
 from master.state.records import Chunk
-from master.state.replicas import LOSSES_MAX, next_version
 
 log = logging.getLogger(__name__)
 

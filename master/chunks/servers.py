@@ -5,7 +5,7 @@ keep to the leader. Liveness, space and the notes on replicas are in the leader'
 registry of addresses and the replica sets are in the replicated state. A server is alive while its
 heartbeats arrive. These have their own event loop on the server, so a slow disk does not look like
 a dead server. But they are refused once the server's main loop has stood still for `_FROZEN_S`.
-`master.chunks.reports` checks what servers report of their replicas, and `master._health` judges
+`master.chunks.reports` checks what servers report of their replicas, and `master.health` judges
 their hardware.
 """
 
@@ -23,11 +23,10 @@ from typing import Any
 
 import trio
 
-from dfs._recent import Recent
 from dfs.admin.formatting import counted, too_few_machines
+from dfs.caches.lru import LruCache
+from dfs.caches.recent import Recent
 from dfs.errors import FREEING, Code, Failure
-from dfs.lru import LruCache
-from dfs.messages._health import ServerVerdict
 from dfs.messages.chunks import FenceSession
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
@@ -50,21 +49,23 @@ from dfs.messages.cluster import (
     TellEpochs,
 )
 from dfs.messages.common import Done
-from dfs.namespace.tables import Tables
-from dfs.rpc import Connection, Handlers, Request
-from dfs.rpc.codec import Message
-from dfs.rpc.key_report import GetKeys
-from dfs.runtime._pools import FileSystemSizes
-from dfs.upgrade.levels import Release
-from master.chunks import _copysets, disk_epochs, placement
+from dfs.messages.health import ServerVerdict
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.key_report import GetKeys
+from dfs.rules.levels import Release
+from dfs.rules.namespace.tables import Tables
+from dfs.runtime.pools import FileSystemSizes
+from master.callbacks import required
+from master.chunks import copysets, disk_epochs, placement
 from master.chunks.conditions import Condition
 from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
-from master.connections import required
 from master.refusals import Refusals
 from master.shared import Shared
-from master.state import queries, registry
+from master.state import queries
+from master.state.chunks import registry
 from master.state.commands import AdjustCounts, NoteEpochs, SetServer
 from master.state.records import Mode
 from master.state.recovery import recovering
@@ -77,7 +78,7 @@ FENCE_AGAIN_S = 0.25  # seconds until a server is asked again that could not be 
 STALLED_S = 1.0  # a server without progress for so many seconds gets no new chunks
 _FROZEN_S = 15.0
 _COMPLAINT_S, _COMPLAINTS_MAX = 5.0, 4  # for how long, and how many, `dfs status` shows
-UNGROUPED_MAX = _copysets.SMALL_CLUSTER
+UNGROUPED_MAX = copysets.SMALL_CLUSTER
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
 ANSWERS_MAX = 4096  # early reports that are remembered of each server; others are asked again
@@ -621,7 +622,7 @@ class Chunkservers:
         self, alive: list[LiveServer], copies: int = 3, cluster_size: int = 0
     ) -> list[LiveServer]:
         """A random copyset among these servers, which are all by default. May be empty."""
-        return _copysets.draw(alive, copies, cluster_size or len(alive), self._env.random)
+        return copysets.draw(alive, copies, cluster_size or len(alive), self._env.random)
 
     def _place_among(
         self, alive: list[LiveServer], avoid: frozenset[int], spared: frozenset[int]

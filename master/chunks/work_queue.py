@@ -29,12 +29,12 @@ from typing import Any, Final, Generic, TypeVar
 
 import trio
 
-from dfs import backoff
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import QueuedWork
 from dfs.runtime import Env
-from master.chunks._repair_limits import RepairLimits
+from dfs.tasks import backoff
+from master.chunks.repair_limits import RepairLimits
 
 log = logging.getLogger(__name__)
 

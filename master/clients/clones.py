@@ -3,20 +3,21 @@
 Otherwise whoever could write the source could change the copy later. A shared chunk gets no new
 write tokens, so it is enough to raise its version once. A new leader may do that once more. Frozen
 chunks need nothing, since chunkservers refuse limited writes to them. A fresh one stays fresh, and
-so reads as zeros (`master.state.chunks`).
+so reads as zeros (`master.state.chunks.file_chunks`).
 """
 
 from __future__ import annotations
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure
-from dfs.lru import LruCache
 from dfs.messages.operations import CloneChunks
-from dfs.namespace import extents
-from dfs.namespace.cloning import CHUNKS_AT_ONCE
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.cloning import CHUNKS_AT_ONCE
 from master.chunks.resync import Resync
 from master.shared import Shared
-from master.state import credentials, queries, snapshots, volumes
+from master.state import queries, snapshots
 from master.state.records import Chunk
+from master.state.volumes import credentials, volume_rows
 
 REMEMBERED = 16 * CHUNKS_AT_ONCE
 
@@ -33,7 +34,7 @@ class CloneSealer:
 
     async def seal(self, clone: CloneChunks) -> None:
         """Call this after the commit. Raises OUTCOME_UNKNOWN, on which the client asks again."""
-        if not credentials.has_writers(self._tables, volumes.tag_of(self._tables, clone.inode)):
+        if not credentials.has_writers(self._tables, volume_rows.tag_of(self._tables, clone.inode)):
             return
         chunks = self._unfrozen(clone)
         try:

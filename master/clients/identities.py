@@ -20,13 +20,13 @@ from dfs.messages.identities import (
     GetIdentities,
     PassIdentity,
 )
-from dfs.namespace.records import NUMBER_END
-from dfs.namespace.site_rows import is_name
-from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import CLOSED_PAST
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.levels import CLOSED_PAST
+from dfs.rules.namespace.records import NUMBER_END
+from dfs.rules.namespace.site_rows import is_name
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_index
+from master.state.files import name_index
 from master.state.identities import records
 from master.state.level import level_at_least
 from master.state.snapshots.view import View

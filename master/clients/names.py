@@ -8,11 +8,12 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.names import GetNames, Names
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_index, trash
+from master.state import trash
 from master.state.commands import IndexNames
+from master.state.files import name_index
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """Gives the older directories of encrypted folders the flag that keeps plain names out of them.
 
-The leader does so once, after the upgrade to level 22 (`dfs.namespace.ciphertext`). It renames each
-to its own name, like any client, so leases are recalled. A new leader begins again.
+The leader does so once, after the upgrade to level 22 (`dfs.rules.namespace.ciphertext`). It
+renames each to its own name, like any client, so leases are recalled. A new leader begins again.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from dfs.client import Client
 from dfs.errors import Failure, ignoring
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
-from dfs.namespace.encrypted_names import MARK
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import decode_entry, key_number, range_of
-from dfs.namespace.tables import DENTRIES, XATTRS
+from dfs.rules.namespace.encrypted_names import MARK
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import decode_entry, key_number, range_of
+from dfs.rules.namespace.tables import DENTRIES, XATTRS
 from master.leases.leases import Leases
 from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import odd_names
 from master.state.commands import OddNamesFlagged
+from master.state.files import odd_names
 from master.state.mirror.records import is_mirror
 
 log = logging.getLogger(__name__)

@@ -2,7 +2,7 @@
 applied.
 
 Before that the leader chooses the servers of new chunks. Afterwards it takes care of changed
-replicas. The rules of the namespace are in `dfs.namespace` and `master.state`.
+replicas. The rules of the namespace are in `dfs.rules.namespace` and `master.state`.
 """
 
 from __future__ import annotations
@@ -44,10 +44,11 @@ from dfs.messages.operations import (
     SetXattr,
     reassigns,
 )
-from dfs.namespace import _reassigning, read_only
-from dfs.namespace.junctions import MOVE_RECORD, UNUSABLE
-from dfs.namespace.refusals import as_answer
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace import read_only, reassigning
+from dfs.rules.namespace.junctions import MOVE_RECORD, UNUSABLE
+from dfs.rules.namespace.refusals import as_answer
+from master.callbacks import required
 from master.chunks.deletions import Deletions
 from master.chunks.measuring import Measuring
 from master.chunks.repair import Repair
@@ -55,18 +56,19 @@ from master.chunks.resync import Resync
 from master.chunks.servers import FREE_LEAST, Chunkservers
 from master.clients.clones import CloneSealer
 from master.clients.disk_space import DiskSpace
-from master.connections import required
 from master.leases.committing import accepted
 from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import _quota_moves, queries, storage_classes
+from master.state import queries
+from master.state.chunks.replicas import next_version
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.mirror import records as mirror
-from master.state.replicas import next_version
-from master.state.reservations import ReserveChunks, ReserveInodes
+from master.state.packs import storage_classes
+from master.state.quotas import quota_moves
+from master.state.volumes.reservations import ReserveChunks, ReserveInodes
 
 
 class Operations:
@@ -291,8 +293,8 @@ class Operations:
 
     def _limited_rename(self, rename: Rename) -> Rename:
         """The limit is in the log, so masters of all releases apply the same one."""
-        most = min(rename.reassigns_max, _reassigning.NAMES_MAX)
-        if _quota_moves.crosses_border(self._tables, rename):
+        most = min(rename.reassigns_max, reassigning.NAMES_MAX)
+        if quota_moves.crosses_border(self._tables, rename):
             most = 0  # it would be refused after all, so nobody has to return the tree's leases
         return msgspec.structs.replace(rename, reassigns_max=most)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from itertools import islice
 
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus
-from dfs.namespace.records import key, key_number
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.records import key, key_number
 from master import tables as names
 from master.leases.overview import paths_found_soon
 from master.shared import Shared
-from master.state.quota_use import Quota
+from master.state.quotas.quota_use import Quota
 
 PAGE_QUOTAS = 500
 

@@ -20,8 +20,8 @@ from itertools import islice
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.namespace.queries import find_inode
-from master.clients._abandoned_quotas import AbandonedQuotas
+from dfs.rules.namespace.queries import find_inode
+from master.clients.abandoned_quotas import AbandonedQuotas
 from master.clients.remains import RemainsKeeper
 from master.clients.removed_files import RemovedFiles
 from master.leases.dry_run import dry_run
@@ -31,8 +31,8 @@ from master.shared import Shared
 from master.state import queries
 from master.state.commands import ReapOrphans
 from master.state.mirror.records import is_landing
-from master.state.past import is_named
 from master.state.recovery import recovering
+from master.state.snapshots.past import is_named
 
 log = logging.getLogger(__name__)
 

@@ -16,17 +16,18 @@ from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Done
 from dfs.messages.locks import FileLocks, Lock
 from dfs.messages.remains import DropRemains, Inherit, Inherited, Predecessor
-from dfs.namespace.locks import EVERY_LOCK, Locks
-from dfs.rpc import Handlers, Request
-from dfs.upgrade.levels import REMAINS
-from master.connections import required
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.levels import REMAINS
+from dfs.rules.namespace.locks import EVERY_LOCK, Locks
+from master.callbacks import required
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
 from master.shared import Shared
-from master.state import credentials, queries, remains
+from master.state import queries, remains
 from master.state.commands import EndSession
 from master.state.level import level_at_least
 from master.state.remains import INODES_MAX, LeaveRemains, NoteLocks, Remains
+from master.state.volumes import credentials
 
 log = logging.getLogger(__name__)
 

@@ -1,9 +1,9 @@
 """Ends the write access of credentials to the files in the trash.
 
 A removed file loses its tag when the reaper keeps it, and so gets no new write tokens. If it stays
-open, the trash gets a clone instead (`master.state.detached_files`). In both cases chunkservers
-then refuse the old tokens. The table of orphans is the queue of this work, so a new leader goes on
-with it.
+open, the trash gets a clone instead (`master.state.trash.detached_files`). In both cases
+chunkservers then refuse the old tokens. The table of orphans is the queue of this work, so a new
+leader goes on with it.
 
 No removal waits for this. What a client can write in the seconds until then, it could also have
 written just before the removal.
@@ -21,13 +21,14 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.credentials import EndWrites
-from dfs.namespace import extents
+from dfs.rules.namespace import extents
 from master.chunks.servers import Chunkservers
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import credentials, queries, snapshots, trash, volumes
-from master.state.detached_files import DetachFile, can_detach
+from master.state import queries, snapshots, trash
+from master.state.trash.detached_files import DetachFile, can_detach
+from master.state.volumes import credentials, volume_rows
 
 log = logging.getLogger(__name__)
 
@@ -102,13 +103,13 @@ class RemovedFiles:
     def _in_trash_of_volumes(self, orphans: Iterable[int]) -> Iterator[tuple[int, int]]:
         """Yield those that the trash of a volume has, each with that volume."""
         tables = self._tables
-        if not volumes.exist(tables):
+        if not volume_rows.exist(tables):
             return
         for inode in orphans:
             volume = 0
             with suppress(*_UNREADABLE):
                 if trash.leads_to(tables, inode):
-                    volume = volumes.nearest(tables, volumes.tag_of(tables, inode))
+                    volume = volume_rows.nearest(tables, volume_rows.tag_of(tables, inode))
             if volume:
                 yield inode, volume
 

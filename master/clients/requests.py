@@ -32,24 +32,28 @@ from dfs.messages.metadata import (
 from dfs.messages.mirror import Pinned, PinVersion, Site
 from dfs.messages.rows import Recall
 from dfs.messages.shards import Shards
-from dfs.namespace import queries as namespace
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace import queries as namespace
+from master.callbacks import required
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
 from master.clients.remains import RemainsKeeper
-from master.connections import required
 from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSession, LiveSessions
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
-from master.state import audit, queries, quota_use, shards, snapshots, trash, trash_usage
+from master.state import queries, snapshots, trash
+from master.state.activity import audit
 from master.state.commands import BeginSession, EndSession, NoteSilence
 from master.state.erasure import records as erasures
 from master.state.level import level_of
 from master.state.mirror import records as mirror
+from master.state.quotas import quota_use
 from master.state.snapshots.view import showing
+from master.state.trash import trash_usage
+from master.state.volumes import shards
 
 log = logging.getLogger(__name__)
 

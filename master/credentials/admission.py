@@ -15,8 +15,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure, printable
-from dfs.lru import LruCache
 from dfs.messages import roles
 from dfs.messages.audit import RecordEvents
 from dfs.messages.cluster import GetMasters
@@ -30,12 +30,13 @@ from dfs.messages.metadata import (
 )
 from dfs.messages.rows import GetRows, ReturnLeases
 from dfs.messages.sessions import DropSession
-from dfs.rpc import Handler, Request
-from dfs.rpc.throttle import Throttle
+from dfs.net.rpc import Handler, Request
+from dfs.net.rpc.throttle import Throttle
 from master.credentials.tokens import TokenIssuer
 from master.shared import Shared
-from master.state import credentials, queries
+from master.state import queries
 from master.state.sessions import CLIENT_MAX_CHARACTERS
+from master.state.volumes import credentials
 
 CATCH_UP_S = 0.3  # for which a follower waits for a credential that may be new
 SESSIONS_PER_CONNECTION = 2  # the session of a killed client stays until it expires
@@ -52,7 +53,7 @@ _NEVER_THROTTLED = frozenset({ReturnLeases, CloseInode, GetMasters})
 
 
 class MasterAdmission:
-    """A `dfs.rpc.admission.Admission` that reads this master's state."""
+    """A `dfs.net.rpc.admission.Admission` that reads this master's state."""
 
     def __init__(self, shared: Shared) -> None:
         self._shared = shared

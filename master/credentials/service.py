@@ -24,15 +24,16 @@ from dfs.messages.credentials import (
     ResumeCredential,
     RevokeCredential,
 )
-from dfs.rpc import Handlers, Request
-from dfs.rpc.admission import limited_connections
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.admission import limited_connections
+from dfs.net.rpc.service import at_work
 from master.credentials.byte_shares import ByteShares
 from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import credential_commands, credentials, founding, snapshots, volumes
-from master.state.mirror._volumes import VolumeFollower
+from master.state import founding, snapshots
+from master.state.mirror.volumes import VolumeFollower
+from master.state.volumes import credential_commands, credentials, volume_rows
 
 MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
 # Volumes without credentials that a mirror gets. It asks for all of them every few seconds.
@@ -70,9 +71,9 @@ class CredentialService:
     def _list(self, _: Request) -> CredentialList:
         sessions = Counter(credential.name for _, credential in credentials.sessions(self._tables))
         records = tuple(credentials.records(self._tables))
-        found = (volumes.find(self._tables, record.credential.volume) for record in records)
+        found = (volume_rows.find(self._tables, record.credential.volume) for record in records)
         retained = {volume.inode: volume.retained_max for volume in found if volume}
-        first = list(islice(volumes.listed(self._tables), _MIRRORED_VOLUMES_MAX))
+        first = list(islice(volume_rows.listed(self._tables), _MIRRORED_VOLUMES_MAX))
         retained |= {volume.inode: volume.retained_max for volume in first if volume.is_ready}
         has_all = len(first) < _MIRRORED_VOLUMES_MAX
         return CredentialList(records, dict(sessions), tuple(retained.items()), has_all)

@@ -2,8 +2,9 @@
 
 `master.access` has decided that the credential may read them. It gets a write token for a chunk
 that it has reserved, and for an unshared chunk of a file that it may write. After a `chmod`, a
-write token lasts until it expires. Snapshots and clones end it at once (`chunkserver.admission`,
-`master.clients.clones`), and a removal within seconds (`master.clients.removed_files`).
+write token lasts until it expires. Snapshots and clones end it at once
+(`chunkserver.access.admission`, `master.clients.clones`), and a removal within seconds
+(`master.clients.removed_files`).
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.chunk import tokens
 from dfs.messages.credentials import Credential
 from dfs.messages.metadata import ChunkLocation, ChunkMap, ChunksTaken, Submit, Submitted
 from dfs.messages.rows import InodeRows, Rows
-from dfs.namespace import extents
+from dfs.rules.chunk import tokens
+from dfs.rules.namespace import extents
 from master.access import scope
 from master.shared import Shared
 from master.state import founding, queries

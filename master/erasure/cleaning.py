@@ -20,8 +20,8 @@ from dfs.admin.formatting import counted
 from dfs.client.masters.direct_queries import converse
 from dfs.errors import Failure
 from dfs.messages.erasure import CleanMaster, CleanQuarantine, MasterCleaning, Place, Remains
-from dfs.namespace.records import key, key_number
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
+from dfs.rules.namespace.records import key, key_number
 from master.chunks.servers import Chunkservers
 from master.clients.reaper import Reaper
 from master.erasure.ledger import Ledger
@@ -30,7 +30,8 @@ from master.history.audit import AuditService
 from master.leases.sessions import LiveSessions
 from master.packs.service import PackService
 from master.search import SearchDirectory
-from master.state import feed, queries, search, snapshots
+from master.state import queries, search, snapshots
+from master.state.activity import feed
 from master.state.commands import PruneFeed
 from master.state.erasure import records
 from master.state.erasure.commands import DropTraces, PutCleaning

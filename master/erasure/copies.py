@@ -11,19 +11,21 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from itertools import product
 
-from dfs.chunk import item_sets
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.erasure import Reason, names_in
-from dfs.namespace import _restored_from
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
-from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, XATTRS, Readable
+from dfs.rules.chunk import item_sets
+from dfs.rules.namespace import restored_from
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
+from dfs.rules.namespace.tables import EXTENTS, INODES, SYMLINKS, XATTRS, Readable
 from master.erasure.names import History, every_value, paced, paged
 from master.erasure.selection import Selection
-from master.state import packs, past, trash
-from master.state.chunkmap import find_chunk
+from master.state import trash
+from master.state.chunks.chunkmap import find_chunk
 from master.state.identities.records import Version, are_in_use, holder_of
+from master.state.packs import pack_rows
 from master.state.records import Chunk
+from master.state.snapshots import past
 from master.tables import SETTINGS
 
 
@@ -67,11 +69,11 @@ async def add_related(history: History, selection: Selection, identities: set[in
 async def add_restored(tables: Readable, selection: Selection) -> None:
     """Add what was restored from an erased path to another one."""
     spots = (*selection.spots, *(name.spot for name in selection.earlier))
-    origins = {_restored_from.encode(*spot) async for spot in paced(spots)}
+    origins = {restored_from.encode(*spot) async for spot in paced(spots)}
     async for at, value in every_value(tables, XATTRS):
-        if at[8:] == _restored_from.NAME:
+        if at[8:] == restored_from.NAME:
             origin = bytes(decode_blob(value))
-            if origin in origins or _restored_from.holder_in(origin) in selection.taken:
+            if origin in origins or restored_from.holder_in(origin) in selection.taken:
                 selection.kept.setdefault(key_number(at), Reason.VERSION)
 
 
@@ -176,7 +178,7 @@ async def _shared_chunks(tables: Readable, taken: Collection[int]) -> set[int]:
 async def _sharing_items(tables: Readable, pack: int, handles: set[int]) -> list[int]:
     own, others = 0, dict[int, int]()
     async for at, value in paged(
-        tables, SETTINGS, packs.USES + key(pack), packs.USES + key(pack + 1)
+        tables, SETTINGS, pack_rows.USES + key(pack), pack_rows.USES + key(pack + 1)
     ):
         handle, items = key_number(at, len(at) - 8), item_sets.decode(decode_blob(value))
         if handle in handles:

@@ -1,6 +1,6 @@
 """Finds and cleans the gateways' records that name or quote what an erasure takes (X5).
 
-A master imports no gateway. `dfs.files._records.catalogue` says which file or person a record is
+A master imports no gateway. `dfs.files.records.catalogue` says which file or person a record is
 about. This module adds the rules for those that own files, or quote names in other ways.
 `tests/erasure/test_every_way.py` has the real gateways write them.
 
@@ -22,26 +22,28 @@ import msgspec
 from msgspec import Struct
 
 from dfs.client import Client
-from dfs.files._records.catalogue import BACKUPS, EDITS, KINDS, SHARES
-from dfs.files._records.schema import Kind, raw
-from dfs.files._records.upkeep import Record, Records, is_named_after, naming_damage
 from dfs.files.documents import Documents
 from dfs.files.encrypted import RECORD
+from dfs.files.records.catalogue import BACKUPS, EDITS, KINDS, SHARES
+from dfs.files.records.schema import Kind, raw
+from dfs.files.records.upkeep import Record, Records, is_named_after, naming_damage
 from dfs.files.user_files import Files, listed
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import Asked, Person, Reference
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import decode_contents
-from dfs.namespace.tables import CONTENTS
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import decode_contents
+from dfs.rules.namespace.tables import CONTENTS
 from dfs.runtime import Env
 from master.erasure.copies import restorable_identities
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, Name, every_value
 from master.erasure.selection import Selection
-from master.state import past, shards, trash
+from master.state import trash
 from master.state.erasure.records import Spot
 from master.state.identities import records as identities
+from master.state.snapshots import past
+from master.state.volumes import shards
 
 T = TypeVar("T")
 

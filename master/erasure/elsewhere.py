@@ -9,10 +9,10 @@ from __future__ import annotations
 from msgspec.structs import astuple
 
 from dfs.messages.erasure import Elsewhere, Reference
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.tables import Readable
-from dfs.rpc.codec import encode
-from master.state import shards
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.tables import Readable
+from master.state.volumes import shards
 
 PAGE_BYTES = 2 << 20  # half of what a message may have
 

@@ -11,17 +11,17 @@ from contextlib import asynccontextmanager
 
 from dfs.messages.erasure import Reason
 from dfs.messages.mirror import Role
-from dfs.namespace.records import decode_entry, key_number
-from dfs.namespace.tables import DENTRIES, Readable
+from dfs.rules.namespace.records import decode_entry, key_number
+from dfs.rules.namespace.tables import DENTRIES, Readable
 from master.erasure import planning
 from master.erasure.ledger import Ledger
 from master.erasure.names import History, Name, old_rows, paced
 from master.leases.leases import ALL_SLOTS, Leases
-from master.state import past
 from master.state.erasure.commands import EraseOldNames, EraseOldRows, MarkSnapshots
 from master.state.erasure.history import has_old_rows
 from master.state.erasure.records import Erasure
 from master.state.mirror import records as mirror
+from master.state.snapshots import past
 
 
 @asynccontextmanager

@@ -20,12 +20,14 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
-from dfs.namespace.tables import DENTRIES, INODES, Readable
-from master.state import name_index, past, snapshots, trash
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number, range_of
+from dfs.rules.namespace.tables import DENTRIES, INODES, Readable
+from master.state import snapshots, trash
 from master.state.erasure.records import Spot
-from master.state.past import Old
+from master.state.files import name_index
+from master.state.snapshots import past
+from master.state.snapshots.past import Old
 from master.state.trash import records as lost_names
 from master.tables import SETTINGS
 

@@ -14,8 +14,8 @@ from functools import partial
 
 from dfs.errors import Failure
 from dfs.messages.erasure import CleanMaster, MasterCleaning
-from dfs.namespace.records import key
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.records import key
 from dfs.runtime import WriteBatch
 from master.backup.dumps import Dumps
 from master.backup.opening import STATE

@@ -31,22 +31,23 @@ from dfs.messages.erasure import (
     Reason,
 )
 from dfs.messages.shards import Hold
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.tables import Readable
-from master.erasure import _edge_caches, copies
-from master.erasure._same_contents import with_same_contents
-from master.erasure._saved_over import possible_backups
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.tables import Readable
+from master.erasure import copies, edge_caches
 from master.erasure.documents import Cleanup, Finder, Folders
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, damage_as_failure, paced, paged
+from master.erasure.same_contents import with_same_contents
+from master.erasure.saved_over import possible_backups
 from master.erasure.selection import Scope, Selection, select
 from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import past, volume_holds, volumes
 from master.state.erasure import records
 from master.state.mirror.records import is_mirror
-from master.state.quotas import EXEMPT_PURPOSE
+from master.state.quotas.quota_rules import EXEMPT_PURPOSE
+from master.state.snapshots import past
+from master.state.volumes import volume_holds, volume_rows
 from master.tables import SETTINGS
 
 MAGIC, VERSION = "dfs-erasure", 1
@@ -117,7 +118,7 @@ async def described(
 
 
 def _is_in_old_copy(tables: Readable, inode: int) -> bool:
-    tag = volumes.tag_of(tables, inode)
+    tag = volume_rows.tag_of(tables, inode)
     return bool(tag) and volume_holds.of_tag(tables, tag) >= Hold.OLD_COPY
 
 
@@ -222,7 +223,7 @@ class Planner:
             kept=await described(history, selection.kept, leaving),
             kept_count=len(selection.kept),
             refusal=await self.refusal(selection),
-            cached_until_ns=await _edge_caches.served_until_ns(
+            cached_until_ns=await edge_caches.served_until_ns(
                 self.folders,
                 selection,
                 plan.finder,

@@ -16,10 +16,10 @@ import msgspec
 
 from dfs.messages.erasure import Reason
 from dfs.messages.mirror import Role
-from dfs.namespace._vacated import VACATED as VACATED
-from dfs.namespace.records import decode_blob, key, key_number
-from dfs.namespace.saves import GAP_NS
-from dfs.namespace.tables import XATTRS
+from dfs.rules.namespace.records import decode_blob, key, key_number
+from dfs.rules.namespace.saves import GAP_NS
+from dfs.rules.namespace.tables import XATTRS
+from dfs.rules.namespace.vacated import VACATED as VACATED
 from master.erasure import planning
 from master.erasure.history import without_snapshot_leases
 from master.erasure.ledger import Ledger
@@ -27,13 +27,15 @@ from master.erasure.names import Name, old_rows, paced, paged, prefixed
 from master.erasure.planning import Handover, Planner
 from master.erasure.selection import Scope, Selection, lock_on, select_superseded
 from master.leases.committing import accepted
-from master.state import expiring_notes, name_ages, past, trash
+from master.state import trash
 from master.state.erasure import records
-from master.state.erasure._webdav_notes import DropVacated
 from master.state.erasure.commands import BlankOldLists, DropTraces, RemoveNames
 from master.state.erasure.records import Erasure, Spot, Stage
+from master.state.erasure.webdav_notes import DropVacated
+from master.state.files import expiring_notes
 from master.state.mirror.records import is_mirror, site_of
-from master.state.trash import fates
+from master.state.snapshots import past
+from master.state.trash import fates, name_ages
 from master.state.trash.records import key_of
 from master.tables import SETTINGS
 

@@ -12,9 +12,9 @@ from types import MappingProxyType
 from dfs.admin.formatting import counted
 from dfs.messages.erasure import Outcome, Place, PlaceReport
 from dfs.messages.mirror import Role
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from master.erasure.cleaning import PLACES
-from master.state import audit
+from master.state.activity import audit
 from master.state.erasure import records
 from master.state.erasure.records import Erasure, Stage
 from master.state.mirror.records import site_of

@@ -20,14 +20,15 @@ from dfs.errors import Code, Failure, quoted
 from dfs.files.encrypted import RECORD
 from dfs.layout import ROOT_INODE
 from dfs.messages.erasure import Reason, names_in
-from dfs.namespace import flags
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import TIME_MAX_NS, Inode, decode_blob, key
-from dfs.namespace.tables import XATTRS, Readable
-from master.erasure._saved_over import was_removed_by_save
+from dfs.rules.namespace import flags
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import TIME_MAX_NS, Inode, decode_blob, key
+from dfs.rules.namespace.tables import XATTRS, Readable
 from master.erasure.names import PAGE, History, Name, last_of, paced
-from master.state import past, volumes
+from master.erasure.saved_over import was_removed_by_save
 from master.state.erasure.records import Spot
+from master.state.snapshots import past
+from master.state.volumes import volume_rows
 
 NAMES_MAX = 250_000  # that a new erasure may have; the leader has all of them in memory
 
@@ -126,7 +127,7 @@ def lock_on(tables: Readable, inode: int, now_ns: int) -> str:
         if present.mode:  # S3 sets the flag with a lock, and clears it only some time after its end
             return "is still immutable after its object lock: delete this version through S3 first"
         return f"is {flags.describe(row.flags)}: clear that flag with chattr first"
-    if row is not None and row.nlink and volumes.find(tables, inode):
+    if row is not None and row.nlink and volume_rows.find(tables, inode):
         return "is a volume: run `dfs volume remove` first, or erase what is in it"
     return ""
 

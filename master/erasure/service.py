@@ -33,12 +33,12 @@ from dfs.messages.erasure import (
     PlanErasure,
     Reason,
 )
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, key, key_number
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import at_work
-from master.connections import required
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import at_work
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import NUMBER_END, key, key_number
+from master.callbacks import required
 from master.erasure import planning, report
 from master.erasure.cleaning import PLACES, Cleaner, Parts
 from master.erasure.history import HistoryErasure, mirror_needs
@@ -50,12 +50,14 @@ from master.erasure.selection import Scope
 from master.leases.leases import Leases
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import audit, past, trash
+from master.state import trash
+from master.state.activity import audit
 from master.state.erasure import records
 from master.state.erasure.commands import PutCleaning, PutErasure
 from master.state.erasure.records import ACTIVE, CLOSED, Erasure, Stage
 from master.state.mirror.records import is_mirror
 from master.state.recovery import recovering
+from master.state.snapshots import past
 from master.tables import ORPHANS
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from dfs.audit.files import TrailFiles
 from dfs.errors import Code, Failure
+from dfs.files.audit.files import TrailFiles
 from dfs.messages.audit import (
     AuditMoved,
     AuditSettings,
@@ -22,12 +22,13 @@ from dfs.messages.audit import (
     RecordEvents,
 )
 from dfs.messages.common import Done
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.leases.leases import Leases
 from master.own_client import open_own_client
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import audit, name_index
+from master.state.activity import audit
+from master.state.files import name_index
 from master.state.mirror.records import is_mirror
 
 FILE_RECORDS, FILE_BYTES = 10_000, 8 << 20

@@ -15,16 +15,17 @@ from collections.abc import Callable
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.feed import WAIT_S, Changed, ChangedName, GetChanges, TurnFeedOff
-from dfs.namespace.records import Inode, decode_entry, key_number
-from dfs.namespace.tables import DENTRIES, INODES
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.records import Inode, decode_entry, key_number
+from dfs.rules.namespace.tables import DENTRIES, INODES
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import feed, name_index
+from master.state.activity import feed
+from master.state.activity.feed import Change
 from master.state.commands import PruneFeed, SetFeed
-from master.state.feed import Change
+from master.state.files import name_index
 from master.state.mirror.records import must_be_whole
 from master.state.recovery import recovering
 from master.tables import SETTINGS

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from dfs.messages.trash import How
-from dfs.namespace._program_names import JOURNAL, LOCK, TRANSIENT
+from dfs.rules.namespace.program_names import JOURNAL, LOCK, TRANSIENT
 from master.state.trash import Found, Lost, Note
 from master.state.trash.records import Origin
 from master.state.trash.trees import RUN_GAP_NS, Restored

@@ -26,14 +26,14 @@ from dfs.messages.trash import (
     StepTaken,
     Why,
 )
-from dfs.namespace.permissions import EXECUTE, READ, may
-from dfs.namespace.queries import find_inode
-from dfs.namespace.quotas import PROMISED
-from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
-from dfs.namespace.tables import DENTRIES, Tables
-from master.history._private import Sight, has_been_closed, sight
-from master.history._restore_names import RestoreNames
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.quotas import PROMISED
+from dfs.rules.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
+from dfs.rules.namespace.tables import DENTRIES, Tables
+from master.history.private import Sight, has_been_closed, sight
 from master.history.restore_choice import Choice, Scope, choose, is_needed
+from master.history.restore_names import RestoreNames
 from master.state import trash
 from master.state.commands import RestoreName
 from master.state.trash import Found, Lost, records, trees

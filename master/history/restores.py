@@ -19,8 +19,8 @@ from typing import Any
 import trio
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure, os_failure
-from dfs.lru import LruCache
 from dfs.messages.common import Refused
 from dfs.messages.trash import (
     BringBack,
@@ -31,10 +31,10 @@ from dfs.messages.trash import (
     StepTaken,
     Why,
 )
-from dfs.namespace.tables import Tables
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import at_work
-from master.history._private import has_been_closed, sight, wanting_names
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import at_work
+from dfs.rules.namespace.tables import Tables
+from master.history.private import has_been_closed, sight, wanting_names
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases

@@ -40,14 +40,14 @@ from dfs.messages.trash import (
     ShowLost,
     Sighted,
 )
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
-from dfs.namespace.snapshot_inodes import present_of
-from dfs.namespace.tables import Tables
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may, owns, sticky_forbids
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
+from dfs.rules.namespace.snapshot_inodes import present_of
+from dfs.rules.namespace.tables import Tables
 from master.chunks.servers import Chunkservers
-from master.history._private import (
+from master.history.private import (
     Asker,
     Earlier,
     Line,
@@ -62,9 +62,9 @@ from master.history.restores import Restores
 from master.history.trash_limits import TrashLimits
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import trash, trash_usage
+from master.state import trash
 from master.state.commands import ForgetLost, KeepLost, WakeKept
-from master.state.trash import Found, Lost, Note, openings, records, trees
+from master.state.trash import Found, Lost, Note, openings, records, trash_usage, trees
 
 PAGE = 500  # names in an answer
 AT_ONCE = 256  # names that are purged together

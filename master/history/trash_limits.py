@@ -40,24 +40,24 @@ from dfs.layout import BLOCK_BYTES
 from dfs.messages.cluster import ServerMode
 from dfs.messages.common import Refused
 from dfs.messages.trash import Eviction
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, key2, range_of
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Extent, key2, range_of
+from dfs.rules.namespace.tables import EXTENTS
+from master.callbacks import required
 from master.chunks.deletions import DELETED_S, grace_s_of
 from master.chunks.servers import FREE_LEAST, Chunkservers, LiveServer
 from master.clients.disk_space import DiskSpace
-from master.connections import required
-from master.history._trash_by_age import TrashByAge
+from master.history.trash_by_age import TrashByAge
 from master.leases.leases import Leases
 from master.periodic import polling
 from master.shared import Shared
-from master.state import name_ages, queries, snapshots, trash, trash_usage
+from master.state import queries, snapshots, trash
+from master.state.chunks.references import freed_blocks
 from master.state.commands import EvictLost, ForgetLost
-from master.state.past import Past
 from master.state.recovery import recovering
-from master.state.references import freed_blocks
-from master.state.trash import Lost, expiry, records, trees
-from master.state.trash_usage import Load
+from master.state.snapshots.past import Past
+from master.state.trash import Lost, expiry, name_ages, records, trash_usage, trees
+from master.state.trash.trash_usage import Load
 
 log = logging.getLogger(__name__)
 

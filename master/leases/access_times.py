@@ -11,8 +11,8 @@ from functools import partial
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import ReportAccess
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.snapshot_inodes import is_history
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state.commands import NoteAccesses

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import CREATING, Operation, named, reassigns
-from dfs.namespace.records import NUMBER_END, decode_entry, key
-from dfs.namespace.tables import DENTRIES, INODES, Readable
+from dfs.rules.namespace.records import NUMBER_END, decode_entry, key
+from dfs.rules.namespace.tables import DENTRIES, INODES, Readable
 
 
 def first_violation(

@@ -34,24 +34,19 @@ from dfs.messages.operations import (
     Unlink,
     named,
 )
-from dfs.namespace import removal
-from dfs.namespace.records import decode_entry, key
-from dfs.namespace.tables import Tables
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import removal
+from dfs.rules.namespace.records import decode_entry, key
+from dfs.rules.namespace.tables import Tables
 from dfs.runtime.write_ahead_log import Overlay, changes_in_range, merged
-from master.state import (
-    credentials,
-    effects,
-    feed,
-    quota_use,
-    reservations,
-    snapshots,
-    trash,
-    volumes,
-)
+from master.state import snapshots, trash
+from master.state.activity import feed
 from master.state.commands import ApplyOperations, CommandBatch
+from master.state.files import effects
 from master.state.machine import StateMachine
+from master.state.quotas import quota_use
 from master.state.transaction import Transaction
+from master.state.volumes import credentials, reservations, volume_rows
 from master.tables import DENTRIES, QUOTAS
 
 CRASHED = "crashed"  # a Failure's `detail`: no record is damaged, so the command may be at fault
@@ -208,10 +203,12 @@ def _are_quotas_plain(tables: Tables, command: ApplyOperations) -> bool:
             return False
     transaction = Transaction(Scratch(tables), 0)
     reservations.inode_ranges(tables, command.session)
-    for tag in dict.fromkeys(volumes.tag_of(tables, one) for one in inodes if one not in created):
+    for tag in dict.fromkeys(
+        volume_rows.tag_of(tables, one) for one in inodes if one not in created
+    ):
         quota_use.reservation_of(transaction, command.session, tag)
         list(quota_use.chain(tables, tag))
-        list(volumes.tags_from(tables, tag))
+        list(volume_rows.tags_from(tables, tag))
     return True
 
 

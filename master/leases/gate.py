@@ -9,7 +9,7 @@ is applied. A waiting operation does not delay others. One that waits for too lo
 now (OVERLOADED), and its client sends it again under the same number.
 
 A stream of operations would keep a file busy for ever. So a new one lets a client go first that
-waits in the file's queue (`master.leases._queued_requests`).
+waits in the file's queue (`master.leases.queued_requests`).
 
 The speculative state cannot tell whether a rename between quotas will fit. So operations that read
 its inodes wait until it is applied. Other such renames wait too, since each may take a while.
@@ -30,12 +30,12 @@ from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.operations import CREATING, Operation, named, reassigns
 from dfs.messages.rows import Changing
-from dfs.namespace.cloning import is_from_snapshot
-from dfs.namespace.records import key
-from dfs.namespace.refusals import as_answer
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import INODES
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
+from dfs.rules.namespace.cloning import is_from_snapshot
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.refusals import as_answer
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import INODES
 from dfs.runtime.broadcast import Broadcast
 from master.leases.claims import first_violation
 from master.leases.dry_run import CRASHED, dry_run
@@ -46,8 +46,9 @@ from master.leases.postponed import RequestRecalls
 from master.leases.speculative_state import SpeculativeState, Touched, touched
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import credentials, queries
+from master.state import queries
 from master.state.commands import ApplyOperations
+from master.state.volumes import credentials
 
 log = logging.getLogger(__name__)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from dfs.messages.rows import Changing
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
+from dfs.rules.namespace.snapshot_inodes import is_history
 from master.leases.size_recovery import SizeRecovery
 from master.leases.table import LeaseTable
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 
 
 class LeaseHolders:

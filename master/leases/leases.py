@@ -31,35 +31,36 @@ from dfs.messages.credentials import Credential
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Changing, GetRows, Recall, Recalled, ReturnLeases, Rows
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.records import decode_entry, key
-from dfs.namespace.tables import DENTRIES, INODES
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.records import decode_entry, key
+from dfs.rules.namespace.tables import DENTRIES, INODES
+from master.callbacks import required
 from master.chunks.servers import Chunkservers
-from master.connections import required
 from master.leases import row_replies
-from master.leases._delayed_rows import DelayedRows
-from master.leases._followers import Followers
-from master.leases._hand_overs import HandOvers
-from master.leases._queued_requests import QueuedRequests
-from master.leases._queues import LeaseQueues
 from master.leases.contention import Contention
+from master.leases.delayed_rows import DelayedRows
+from master.leases.followers import Followers
 from master.leases.grants import LeaseGranter, Wants
+from master.leases.hand_overs import HandOvers
 from master.leases.holders import LeaseHolders
 from master.leases.lease_clock import LeaseClock
 from master.leases.overdue import OverdueRecalls
 from master.leases.postponed import Postponed, RequestRecalls
+from master.leases.queued_requests import QueuedRequests
+from master.leases.queues import LeaseQueues
 from master.leases.sessions import LiveSessions
 from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
 from master.leases.table import LeaseTable
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import queries, volume_holds, volumes
+from master.state import queries
 from master.state.commands import NoteSilence
 from master.state.mirror import records as mirror
 from master.state.repair import LOST_NAME
 from master.state.snapshots.scans import Scans, Unfinished
 from master.state.snapshots.view import showing
+from master.state.volumes import volume_holds, volume_rows
 
 log = logging.getLogger(__name__)
 
@@ -203,7 +204,7 @@ class Leases:
 
     def is_held(self, inode: int) -> bool:
         """Whether the inode is in a volume that moves, so that nobody may become its owner."""
-        tag = volumes.tag_of(self._tables, inode)
+        tag = volume_rows.tag_of(self._tables, inode)
         return bool(tag and volume_holds.of_tag(self._tables, tag))
 
     @contextmanager

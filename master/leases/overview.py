@@ -26,15 +26,16 @@ from dfs.messages.sessions import (
     SessionState,
     SessionStatus,
 )
-from dfs.namespace.queries import find_inode
-from dfs.namespace.tables import Tables
-from dfs.rpc import Handlers, Request
-from master.leases._followers import Followed
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.tables import Tables
+from master.leases.followers import Followed
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSession, LiveSessions
 from master.scanning.paths import Paths
 from master.shared import Shared
-from master.state import queries, volumes
+from master.state import queries
+from master.state.volumes import volume_rows
 
 log = logging.getLogger(__name__)
 
@@ -126,7 +127,7 @@ class Overview:
         return OpenFiles(tuple(listed), len(found))
 
     def _is_file_in(self, volume: int, inode: int) -> bool:
-        if not volumes.covers(self._tables, volume, volumes.tag_of(self._tables, inode)):
+        if not volume_rows.covers(self._tables, volume, volume_rows.tag_of(self._tables, inode)):
             return False
         row = find_inode(self._tables, inode)
         return row is not None and stat.S_ISREG(row.mode)

@@ -21,9 +21,9 @@ from dfs.errors import Code, Failure
 from dfs.layout import LOCATED_MAX_BYTES
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.rows import ADDED_MAX, KEPT_NAMES_MAX, InodeRows, Rows, Wanted
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.records import (
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.records import (
     FIRST_COOKIE,
     NUMBER_END,
     Inode,
@@ -35,8 +35,17 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
-from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, INODES, SYMLINKS, XATTRS, Readable
-from master.state import chunkmap, trash
+from dfs.rules.namespace.tables import (
+    CONTENTS,
+    DENTRIES,
+    DIRINDEX,
+    INODES,
+    SYMLINKS,
+    XATTRS,
+    Readable,
+)
+from master.state import trash
+from master.state.chunks import chunkmap
 from master.state.recovery import recovering
 
 XATTRS_ALONG_BYTES = 4096  # an inode's extended attributes come unasked up to this size

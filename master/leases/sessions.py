@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection
-from dfs.upgrade.levels import FLOOR, OURS, Release
+from dfs.net.rpc import Connection
+from dfs.rules.levels import FLOOR, OURS, Release
 
 STALL_S = 60.0  # a session with a credential may owe an answer for so long (`master.access.stalls`)
 

@@ -1,8 +1,8 @@
 """Recovers the deferred sizes of dead clients' files from the chunkservers, and commits them.
 
 A client may store a file's size in its last chunk instead of committing it
-(`master.state.deferred_sizes`). When such a client's session ends, its other inodes are free at
-once. These files are *kept*: they get a placeholder as their owner, `RECOVERY_SESSION`. So
+(`master.state.files.deferred_sizes`). When such a client's session ends, its other inodes are free
+at once. These files are *kept*: they get a placeholder as their owner, `RECOVERY_SESSION`. So
 everybody who wants one of them waits, as for any owner. Meanwhile the chunk is resynced under its
 next version. Then all replicas agree about the size, and the dead client can no longer change it.
 `CloseEnd` commits it.
@@ -28,14 +28,15 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import Settled
-from dfs.namespace import extents
-from dfs.namespace.records import Extent, Inode, key
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.records import Extent, Inode, key
+from dfs.rules.namespace.tables import INODES
 from dfs.runtime.broadcast import Broadcast
 from master.leases.table import LeaseTable
 from master.shared import Shared
-from master.state import chunkmap, deferred_sizes
+from master.state.chunks import chunkmap
 from master.state.commands import CloseEnd
+from master.state.files import deferred_sizes
 
 log = logging.getLogger(__name__)
 

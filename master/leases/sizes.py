@@ -17,8 +17,8 @@ import trio
 
 from dfs.errors import Code, Failure, first_failure
 from dfs.messages.sizes import AnnounceSize, NewSize, SizeTaken
-from dfs.namespace.queries import find_inode
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace.queries import find_inode
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
 from master.shared import Shared

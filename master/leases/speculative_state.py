@@ -12,13 +12,13 @@ from collections.abc import Collection, Iterator
 
 from dfs.errors import Code, Failure
 from dfs.messages.operations import Operation, named, reassigns
-from dfs.namespace.cloning import is_from_snapshot
-from dfs.namespace.operations import RULES
-from dfs.namespace.records import key_number
-from dfs.namespace.rows import Changes, Rows
-from dfs.namespace.tables import DENTRIES, Readable
+from dfs.rules.levels import PLAIN_NAMES
+from dfs.rules.namespace.cloning import is_from_snapshot
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.records import key_number
+from dfs.rules.namespace.rows import Changes, Rows
+from dfs.rules.namespace.tables import DENTRIES, Readable
 from dfs.runtime.write_ahead_log import merged
-from dfs.upgrade.levels import PLAIN_NAMES
 from master.state.level import level_at_least
 from master.state.snapshots.view import View
 

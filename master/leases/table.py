@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
-from dfs.namespace import snapshot_inodes
+from dfs.rules.namespace import snapshot_inodes
 
 
 class LeaseTable:

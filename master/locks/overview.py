@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from itertools import islice
 
 from dfs.messages.locks import GetLocks, Lock, LockedFile, LockOverview, SessionLock
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import at_work
 from master.leases.overview import paths_found_soon
-from master.locks import _volumes
+from master.locks import volumes
 from master.locks.service import LockService
 from master.locks.table import LockTable
 from master.shared import Shared
@@ -40,7 +40,7 @@ class LocksOverview:
             inode: file
             for inode, file in self._table.files.items()
             if file.held or file.line
-            if not message.volume or _volumes.is_in(self._tables, message.volume, inode)
+            if not message.volume or volumes.is_in(self._tables, message.volume, inode)
         }
         order = sorted(files, key=lambda inode: (not files[inode].line, inode))
         chosen = list(islice(order, limit))

@@ -30,14 +30,14 @@ from dfs.messages.locks import (
     LocksReturned,
     RecallLocks,
 )
-from dfs.namespace.locks import Locks, exclude, with_lock
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace.locks import Locks, exclude, with_lock
 from dfs.runtime.broadcast import Broadcast
 from master.clients.remains import RemainsKeeper
 from master.leases.contention import Contention
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
-from master.locks import _volumes
+from master.locks import volumes
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
 from master.state.remains import NoteLocks
@@ -204,10 +204,10 @@ class LockService:
         message: ChangeLocks = request.message
         session, wanted = message.session, message.wanted
         held, in_line = file.held.get(session, ()), _in_line(message)
-        is_closed = _volumes.is_closed(self._tables, message.inode)
+        is_closed = volumes.is_closed(self._tables, message.inode)
         if is_closed and wanted is not None and not message.asks:
             file.update(session, held, message.waiting)
-            raise _volumes.refusal(message.inode)
+            raise volumes.refusal(message.inode)
         self._promise_next(file)  # this very message may have released a lock
         if self._due_note(message, file):
             raise Failure(Code.OVERLOADED, f"a lock of inode {message.inode} is being noted")
@@ -297,7 +297,7 @@ class LockService:
         await self._leases.until_reported()
         async with trio.open_nursery() as nursery:
             for inode, file in list(self._table.files.items()):
-                if file.delegate and _volumes.is_in(self._tables, volume, inode):
+                if file.delegate and volumes.is_in(self._tables, volume, inode):
                     nursery.start_soon(self._ask, inode, file, file.delegate)
 
     # -- clients that come and go

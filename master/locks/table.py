@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from dfs.messages.locks import Lock, LockKind
-from dfs.namespace.locks import Locks, exclude, first_conflict
+from dfs.rules.namespace.locks import Locks, exclude, first_conflict
 
 Owner = tuple[int, int]  # session, and its number for the program
 

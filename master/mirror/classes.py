@@ -17,12 +17,12 @@ from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, DefineClass, StorageClass
 from dfs.messages.common import ROOT, Done
 from dfs.messages.mirror import NO_LINEAGE, CopyClasses, Role
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.mirror.site import SiteKeeper, refused
 from master.packs.service import PackService
 from master.shared import Shared
-from master.state import storage_classes
 from master.state.mirror import records
+from master.state.packs import storage_classes
 
 log = logging.getLogger(__name__)
 

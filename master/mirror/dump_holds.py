@@ -16,7 +16,7 @@ from functools import partial
 from dfs.client.masters.direct_queries import converse
 from dfs.errors import Failure
 from dfs.messages.mirror import HoldMarks, Role, Site
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 from master.shared import Shared
 from master.state import snapshots
 from master.state.mirror import records

@@ -39,20 +39,21 @@ from dfs.messages.mirror import (
     StageRows,
     Verification,
 )
-from dfs.namespace import shard_inodes, site_rows
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, Inode, key_number
-from dfs.namespace.snapshot_inodes import INODE_END
-from dfs.namespace.storage_classes import key_of
-from dfs.namespace.tables import INODES
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace import shard_inodes, site_rows
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Extent, Inode, key_number
+from dfs.rules.namespace.snapshot_inodes import INODE_END
+from dfs.rules.namespace.storage_classes import key_of
+from dfs.rules.namespace.tables import INODES
 from master.clients.disk_space import DiskSpace
 from master.history.snapshots.service import SnapshotService
 from master.leases.leases import Leases
 from master.mirror.site import SiteKeeper, status_of
 from master.mirror.validation import Validation
 from master.shared import Shared
-from master.state import chunkmap, past, shards, snapshots
+from master.state import snapshots
+from master.state.chunks import chunkmap
 from master.state.mirror import landing, records, staging
 from master.state.mirror.commands import (
     BeginLanding,
@@ -62,6 +63,8 @@ from master.state.mirror.commands import (
     SweepStaged,
 )
 from master.state.records import decode_number
+from master.state.snapshots import past
+from master.state.volumes import shards
 from master.tables import SETTINGS
 
 log = logging.getLogger(__name__)

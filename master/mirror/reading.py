@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from itertools import islice
 
 from dfs.messages.mirror import Cursor, Phase, Row, RowPage
-from dfs.namespace import site_rows
-from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.site_rows import LIMITS, TRASH_DAYS, position
-from dfs.namespace.snapshot_inodes import INODE_END
-from dfs.namespace.tables import (
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Inode, key, key_number
+from dfs.rules.namespace.site_rows import LIMITS, TRASH_DAYS, position
+from dfs.rules.namespace.snapshot_inodes import INODE_END
+from dfs.rules.namespace.tables import (
     CONTENTS,
     DENTRIES,
     DIRINDEX,
@@ -33,10 +33,9 @@ from dfs.namespace.tables import (
     Readable,
 )
 from master.history.snapshots.diff import holder_below
-from master.state import past
-from master.state.past import AsOf, Old
-from master.state.quota_use import Quota
-from master.state.snapshots import Record
+from master.state.quotas.quota_use import Quota
+from master.state.snapshots import Record, past
+from master.state.snapshots.past import AsOf, Old
 from master.state.trash.records import KEEPS
 from master.tables import QUOTAS, SETTINGS
 

@@ -33,18 +33,19 @@ from dfs.messages.mirror import (
     Verify,
 )
 from dfs.messages.snapshots import Schedule, SetSchedule
-from dfs.namespace.records import TIME_MAX_NS
-from dfs.namespace.shard_inodes import recovery_jump
-from dfs.rpc import Handlers, Request
-from master.connections import required
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.records import TIME_MAX_NS
+from dfs.rules.namespace.shard_inodes import recovery_jump
+from master.callbacks import required
 from master.history.snapshots.service import SnapshotService
 from master.leases.leases import Leases
 from master.mirror.follower import Follower
 from master.mirror.site import SiteKeeper, refused, status_of
 from master.mirror.source import Source
 from master.shared import Shared
-from master.state import queries, snapshots, storage_classes
-from master.state.pack_commands import PutClass
+from master.state import queries, snapshots
+from master.state.packs import storage_classes
+from master.state.packs.pack_commands import PutClass
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ import trio
 
 from dfs.errors import Failure
 from dfs.messages.mirror import GetMirror, LinkReport, MirrorStatus
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
 from master.leases.leases import Leases

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
 from dfs.messages.mirror import MirrorStatus, Role, Site
-from dfs.rpc import Request
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Request
+from dfs.net.rpc.service import at_work
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.shielding import run_shielded

@@ -32,24 +32,26 @@ from dfs.messages.mirror import (
     Role,
     RowPage,
 )
-from dfs.namespace import site_rows
-from dfs.namespace.records import key_number
-from dfs.rpc import Handlers, Request
-from dfs.rpc.codec import encode
-from master.connections import required
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import key_number
+from master.callbacks import required
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
 from master.mirror import dump_holds, reading
 from master.mirror.reading import Moment
 from master.mirror.site import SiteKeeper, refused, status_of
 from master.shared import Shared
-from master.state import _occasions, audit, chunkmap, snapshots
+from master.state import snapshots
+from master.state.activity import audit
+from master.state.chunks import chunkmap
 from master.state.level import level_of
 from master.state.mirror import records
 from master.state.mirror.commands import Marked, PutMark
-from master.state.quota_use import Quota
-from master.state.snapshots import Record
-from master.state.storage_classes import CLASSES
+from master.state.packs.storage_classes import CLASSES
+from master.state.quotas.quota_use import Quota
+from master.state.snapshots import Record, occasions
 from master.state.trash.records import KEEPS
 from master.tables import QUOTAS, SETTINGS
 
@@ -218,7 +220,7 @@ class Source:
         for record in snapshots.up_to(self._tables) if number and asked.takes_snapshots else ():
             if record.number <= number:
                 break
-            expires = record.every_s or _occasions.find(self._tables, record.number)
+            expires = record.every_s or occasions.find(self._tables, record.number)
             found = record if record.shown and not expires else found
         return found
 

@@ -13,11 +13,11 @@ from collections.abc import Iterator
 
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
-from dfs.namespace import records as rows
-from dfs.namespace import site_rows
-from dfs.namespace.records import Extent, Inode, key, key2, key_number
-from dfs.namespace.site_rows import position
-from dfs.namespace.tables import (
+from dfs.rules.namespace import records as rows
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Extent, Inode, key, key2, key_number
+from dfs.rules.namespace.site_rows import position
+from dfs.rules.namespace.tables import (
     CONTENTS,
     DENTRIES,
     DIRINDEX,
@@ -27,8 +27,8 @@ from dfs.namespace.tables import (
     XATTRS,
     Tables,
 )
-from master.state import past
 from master.state.mirror import records, staging
+from master.state.snapshots import past
 
 ROOTED_MAX = 65_536  # directories that are remembered as part of the tree
 

@@ -14,9 +14,6 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from dfs.chunk import item_sets
-from dfs.chunk.handles import BODY, number_of
-from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import (
@@ -28,13 +25,17 @@ from dfs.messages.packs import (
     Place,
     ReadContents,
 )
-from dfs.namespace.records import decode_blob, key2
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.chunk import item_sets
+from dfs.rules.chunk.handles import BODY, number_of
+from dfs.rules.chunk.redundancy import PIECES_MAX
+from dfs.rules.namespace.records import decode_blob, key2
 from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
 from master.shared import Shared
-from master.state import leftovers, packs, queries
-from master.state.pack_commands import AdoptBody, AdoptPacked, ChosenBody
+from master.state import queries
+from master.state.packs import leftovers, pack_rows
+from master.state.packs.pack_commands import AdoptBody, AdoptPacked, ChosenBody
 from master.state.records import Chunk
 from master.state.recovery import recovering
 from master.tables import SETTINGS
@@ -62,8 +63,8 @@ class Adoptions:
     def is_readable(self, chunk: Chunk) -> bool:
         """Whether the packs of a packed chunk can be read, and have its items."""
         for number in chunk.packing.packs if chunk.packing else ():
-            pack = packs.find(self._tables, number)
-            used = self._tables.get(SETTINGS, packs.USES + key2(number, chunk.handle))
+            pack = pack_rows.find(self._tables, number)
+            used = self._tables.get(SETTINGS, pack_rows.USES + key2(number, chunk.handle))
             if pack is None or used is None or not item_sets.has(pack.items, decode_blob(used)):
                 return False
             if self._lacking(leftovers.as_found(self._tables, pack.body), ()) > pack.body.m:
@@ -96,7 +97,7 @@ class Adoptions:
         return self._chosen[number]
 
     async def _choose(self, number: int) -> ChosenBody | None:
-        pack, best, best_rank = packs.find(self._tables, number), None, (0, 0, False)
+        pack, best, best_rank = pack_rows.find(self._tables, number), None, (0, 0, False)
         copies = self._jobs.placing.copies()
         for found, lacking in self._candidates(number, pack.body if pack else None):
             is_own = pack is not None and pack.body.number == found.body.number
@@ -168,14 +169,14 @@ class Adoptions:
 
     async def take_body(self, number: int) -> None:
         """Give a pack of the state its best body."""
-        pack = packs.find(self._tables, number)
+        pack = pack_rows.find(self._tables, number)
         chosen = await self.choose(number) if pack else None
         if pack is None or chosen is None:
             return
         own = leftovers.as_found(self._tables, pack.body)
         if _identity(chosen.found) != _identity(own):
             await self._adopt(AdoptBody(pack.body, chosen), (chosen,))
-            self.changes += packs.find(self._tables, number) != pack
+            self.changes += pack_rows.find(self._tables, number) != pack
 
     async def _adopt(self, command: object, bodies: Sequence[ChosenBody]) -> None:
         for one in bodies:

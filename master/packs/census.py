@@ -15,20 +15,21 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from dfs.chunk.handles import FILES_END
-from dfs.chunk.recipes import Shape
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.classes import NEVER
-from dfs.namespace import extents
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import key, key_number
-from dfs.namespace.tables import Tables
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
-from master.packs._costs.replica_shapes import ReplicaShapes
+from dfs.rules.chunk.handles import FILES_END
+from dfs.rules.chunk.recipes import Shape
+from dfs.rules.levels import ENCRYPTED_REPLICAS
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import key, key_number
+from dfs.rules.namespace.tables import Tables
+from master.packs.costs.replica_shapes import ReplicaShapes
 from master.packs.walks import walk
 from master.shared import Shared
-from master.state import packing, queries, snapshots, storage_classes
+from master.state import queries, snapshots
 from master.state.level import level_at_least
+from master.state.packs import packing, storage_classes
 from master.state.records import Chunk
 from master.tables import CHUNKS
 

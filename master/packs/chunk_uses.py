@@ -10,14 +10,15 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, Inode, key, key_number
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Extent, Inode, key, key_number
+from dfs.rules.namespace.tables import Tables
 from master.packs.walks import walk
 from master.shared import Shared
-from master.state import past, queries
-from master.state.chunk_tails import EXTENT_KEY_BYTES, PAST_KEY_BYTES, extent_at
+from master.state import queries
+from master.state.chunks.chunk_tails import EXTENT_KEY_BYTES, PAST_KEY_BYTES, extent_at
 from master.state.records import Chunk
+from master.state.snapshots import past
 from master.tables import EXTENTS, SETTINGS
 
 

@@ -2,7 +2,7 @@
 
 Whatever is refused changes nothing, and gets one line with the cause and the remedy. A class's key
 never changes: its place among the keys is part of the class's number, by which clients decide
-whether a file may move (`dfs.namespace.storage_classes`).
+whether a file may move (`dfs.rules.namespace.storage_classes`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.messages.classes import (
     NAME,
@@ -28,17 +27,19 @@ from dfs.messages.classes import (
 )
 from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
-from dfs.namespace.storage_classes import takes_back
+from dfs.rules.chunk.redundancy import PIECES_MAX
+from dfs.rules.levels import ENCRYPTED_REPLICAS
+from dfs.rules.namespace.storage_classes import takes_back
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 from master.chunks.servers import Chunkservers
 from master.packs import layouts
 from master.packs.jobs import Jobs
 from master.shared import Shared
-from master.state import queries, storage_classes
+from master.state import queries
 from master.state.level import level_at_least
 from master.state.mirror.records import is_copied_class
-from master.state.pack_commands import PutClass
+from master.state.packs import storage_classes
+from master.state.packs.pack_commands import PutClass
 
 CLASSES_MAX = 4096
 INSPECT_S = 10.0  # for one server to try a bucket

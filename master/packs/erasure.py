@@ -3,7 +3,7 @@
 Such data is still in use as far as packs know: its chunk has a tail, or is the base of an overlay.
 It dies when the chunk or the overlay is packed anew. This module has that done early, for `dfs
 class compact` and for classes with `erase_within_s`. `upkeep` then rewrites the packs.
-`compact` also frees the dead blocks of chunks that are not packed (`_costs.dead_blocks`).
+`compact` also frees the dead blocks of chunks that are not packed (`costs.dead_blocks`).
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ import trio
 
 from dfs.errors import Failure
 from dfs.messages.classes import Remaining
-from dfs.namespace.records import key
-from master.connections import required
-from master.packs._costs.dead_blocks import Rewrite, of_classes
-from master.packs._costs.replica_shapes import ReplicaShapes
+from dfs.rules.namespace.records import key
+from master.callbacks import required
 from master.packs.census import Goal, Rules, plain_bytes
+from master.packs.costs.dead_blocks import Rewrite, of_classes
+from master.packs.costs.replica_shapes import ReplicaShapes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Jobs
 from master.packs.packer import ASKED_S, DUE_MAX, Packer

@@ -1,11 +1,11 @@
 """Lets chunks follow their files: into the files' class, and to the files' length.
 
 A copy or a restore takes over chunks of another class. They cannot follow while the source needs
-them (`master.state.inode_classes`), and nothing in the state changes on their behalf when it ceases
-to. So a walk through the extents finds them. If a chunk has several users, a second walk collects
-them all. The chunk then follows if they agree:
+them (`master.state.packs.inode_classes`), and nothing in the state changes on their behalf when it
+ceases to. So a walk through the extents finds them. If a chunk has several users, a second walk
+collects them all. The chunk then follows if they agree:
 - It takes the class that all their files have now. A file that only snapshots have keeps it back.
-- It loses the tail that all of them have truncated (`master.state.chunk_tails`).
+- It loses the tail that all of them have truncated (`master.state.chunks.chunk_tails`).
 
 Earlier contents in snapshots follow their file only to another key. What cannot follow is reported.
 """
@@ -20,15 +20,17 @@ from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReadTable
 from dfs.messages.classes import INODES_MAX, NEVER
-from dfs.namespace.records import key_number
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.records import key_number
+from dfs.rules.namespace.storage_classes import key_of
 from master.packs.census import Rules
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.jobs import Jobs
 from master.packs.walks import PAGE
 from master.shared import Shared
-from master.state import chunk_tails, inode_classes, packs, queries
-from master.state.pack_commands import ChunkClass, CutTail, FollowClasses, SetChunkClasses
+from master.state import queries
+from master.state.chunks import chunk_tails
+from master.state.packs import inode_classes, pack_rows
+from master.state.packs.pack_commands import ChunkClass, CutTail, FollowClasses, SetChunkClasses
 from master.state.records import Chunk
 
 KEY_BYTES = chunk_tails.EXTENT_KEY_BYTES
@@ -230,7 +232,7 @@ class _Following:
         """Many pending truncations are at a chunk's very end, which only its recipe knows."""
         chunk = queries.readable_chunk(self._shared.tables, handle)
         packing = chunk.packing if chunk else None
-        pack = packs.find(self._shared.tables, packing.pack) if packing else None
+        pack = pack_rows.find(self._shared.tables, packing.pack) if packing else None
         if packing is None or pack is None or self._failures[pack.storage_class] >= FAILURES_MAX:
             return
         try:

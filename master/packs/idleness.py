@@ -2,8 +2,8 @@
 
 While no class has `then`, clients report nothing and there is no walk. Otherwise clients report the
 files that they have had open, and a walk through all inodes finds the idle ones. A recent jump of
-the clock does not count. `master.state.idleness` has the rule, and checks it again in the log.
-`master.packs._tiering` chooses the files that return, and those that leave with `--idle auto`.
+the clock does not count. `master.state.packs.idleness` has the rule, and checks it again in the
+log. `master.packs.tiering` chooses the files that return, and those that leave with `--idle auto`.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, USED_MAX, ReportUse, StorageClass
 from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.tables import INODES
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, key, key_number
+from dfs.rules.namespace.tables import INODES
 from master.leases.access_times import AccessTimes
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
-from master.packs._tiering.census import Census
-from master.packs._tiering.learning import Surplus
-from master.packs._tiering.returning import gap_s
-from master.packs._tiering.service import Tiering
+from master.packs.tiering.census import Census
+from master.packs.tiering.learning import Surplus
+from master.packs.tiering.returning import gap_s
+from master.packs.tiering.service import Tiering
 from master.packs.walks import PAGE, Repeated, walk
 from master.shared import Shared
-from master.state import storage_classes
-from master.state._tiering_records import ReturnFile
-from master.state.idleness import NS, grain_s, is_idle, used_ns
-from master.state.inode_classes import CHUNKS_AT_ONCE
 from master.state.mirror.records import is_mirror
-from master.state.pack_commands import PassOnIdle
+from master.state.packs import storage_classes
+from master.state.packs.idleness import NS, grain_s, is_idle, used_ns
+from master.state.packs.inode_classes import CHUNKS_AT_ONCE
+from master.state.packs.pack_commands import PassOnIdle
+from master.state.packs.tiering_records import ReturnFile
 
 log = logging.getLogger(__name__)
 

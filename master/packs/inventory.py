@@ -1,7 +1,7 @@
 """What chunkservers and buckets have, as one leader learns it during a search for packs.
 
-The leftovers that it finds go into the state (`master.state.leftovers`), which sorts them by pack.
-In memory are three bits for each handle, and the handles whose labels are still to be read.
+The leftovers that it finds go into the state (`master.state.packs.leftovers`), which sorts them by
+pack. In memory are three bits for each handle, and the handles whose labels are still to be read.
 """
 
 from __future__ import annotations
@@ -10,23 +10,24 @@ from array import array
 from collections.abc import Sequence
 from functools import partial
 
-from dfs.chunk.handles import HandleSet, is_of_pack, number_of
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskState, ReplicaReport
 from dfs.messages.packs import BodyPage, ListBodies, ReadLabels
+from dfs.rules.chunk.handles import HandleSet, is_of_pack, number_of
 from master.chunks.servers import Chunkservers
 from master.leases.dry_run import dry_run
 from master.packs.jobs import Jobs
 from master.packs.walks import walk
 from master.shared import Shared
-from master.state import leftovers, packs, queries, storage_classes
+from master.state import queries
+from master.state.chunks.replicas import next_version
 from master.state.commands import Adoption
-from master.state.pack_commands import AdoptUnpacked, NoteLeftovers
-from master.state.packs import Pack
+from master.state.packs import leftovers, pack_rows, storage_classes
+from master.state.packs.pack_commands import AdoptUnpacked, NoteLeftovers
+from master.state.packs.pack_rows import Pack
 from master.state.records import Chunk
 from master.state.recovery import recovering
-from master.state.replicas import next_version
 
 AT_ONCE = 256  # labels of one order, and adoptions of one command
 
@@ -130,7 +131,7 @@ class Inventory:
                     named[body.bucket] = None
                     self._known.add(body.number)
 
-            await walk(self._env, partial(packs.after, self._tables), visit)
+            await walk(self._env, partial(pack_rows.after, self._tables), visit)
             self._named = named
         names = [one.bucket for one in storage_classes.by_number(self._tables).values()]
         names += [one.name for live in self._chunkservers.alive() for one in live.storage.buckets]

@@ -17,12 +17,12 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
-from dfs.chunk.handles import BODY, PIECE, is_piece
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, LocatePacks, Place, PlaceBody, Places, Verified, VerifyBodies
-from dfs.rpc import Handlers, Request
-from dfs.rpc.codec import Message
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk.handles import BODY, PIECE, is_piece
 from master.chunks.replica_notes import Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
@@ -30,9 +30,10 @@ from master.chunks.work_queue import Group
 from master.leases.committing import accepted
 from master.packs.placing import Placing
 from master.shared import Shared
-from master.state import packs, queries
+from master.state import queries
 from master.state.commands import TakeNumbers
-from master.state.pack_commands import PlanReplicas
+from master.state.packs import pack_rows
+from master.state.packs.pack_commands import PlanReplicas
 
 LASTING_FAILURES = 3  # in a row, from which on `dfs status` shows a class's problem
 
@@ -100,7 +101,7 @@ class Jobs:
 
     async def ask_about(self, numbers: Iterable[int]) -> None:
         """Have servers report these packs, if their full reports are not complete yet."""
-        for pack in filter(None, (packs.find(self._tables, number) for number in numbers)):
+        for pack in filter(None, (pack_rows.find(self._tables, number) for number in numbers)):
             for handle in pack.body.handles:
                 part = queries.readable_chunk(self._tables, handle)
                 if part is not None and self._resync.early_reports.to_ask(part):
@@ -188,7 +189,7 @@ class Jobs:
     # -- requests of chunkservers
 
     def _locate(self, request: Request) -> Places:
-        found = (packs.find(self._tables, number) for number in request.message.packs)
+        found = (pack_rows.find(self._tables, number) for number in request.message.packs)
         return Places(tuple(self.placing.place_of(pack.body) for pack in found if pack))
 
     async def _place(self, request: Request) -> Place:

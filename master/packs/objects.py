@@ -16,8 +16,8 @@ from dfs.messages.packs import DeleteBodies
 from master.packs.jobs import Jobs
 from master.periodic import polling
 from master.shared import Shared
-from master.state import leftovers, packs
-from master.state.pack_commands import ForgetObjects
+from master.state.packs import leftovers, pack_rows
+from master.state.packs.pack_commands import ForgetObjects
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class ObjectDeletions:
     async def _visit_buckets(self) -> None:
         bucket = ""
         problems = {}
-        while bucket := packs.next_bucket(self._tables, bucket):
+        while bucket := pack_rows.next_bucket(self._tables, bucket):
             try:
                 await self._delete_due(bucket)
             except Failure as error:
@@ -57,8 +57,10 @@ class ObjectDeletions:
     def remaining(self, spared: Container[str], below: int) -> Remaining:
         """Return the bodies below a number that wait for deletion, except in `spared` buckets."""
         count, problem, bucket = 0, "", ""
-        while bucket := packs.next_bucket(self._tables, bucket):
-            numbers = packs.unneeded_in(self._tables, bucket, leftovers.held_below(self._tables))
+        while bucket := pack_rows.next_bucket(self._tables, bucket):
+            numbers = pack_rows.unneeded_in(
+                self._tables, bucket, leftovers.held_below(self._tables)
+            )
             waiting = sum(number < below for number in islice(numbers, SEEN_MAX))
             if waiting and bucket not in spared:
                 count += waiting
@@ -68,14 +70,15 @@ class ObjectDeletions:
     async def _delete_due(self, bucket: str) -> None:
         jobs, now, before = self._jobs, self._env.clock.monotonic(), self._seen.get(bucket, {})
         numbers = islice(
-            packs.unneeded_in(self._tables, bucket, leftovers.held_below(self._tables)), SEEN_MAX
+            pack_rows.unneeded_in(self._tables, bucket, leftovers.held_below(self._tables)),
+            SEEN_MAX,
         )
         seen = {n: before.get(n, now) for n in numbers if not jobs.writes_object(bucket, n)}
         self._seen[bucket] = seen
         due = [n for n, since in seen.items() if now - since >= self._limits.deletion_grace_s]
         for at in range(0, len(due), self._limits.reap_batch):
             some = due[at : at + self._limits.reap_batch]
-            still = tuple(n for n in some if packs.is_unneeded(self._tables, bucket, n))
+            still = tuple(n for n in some if pack_rows.is_unneeded(self._tables, bucket, n))
             if still and jobs.queue.may_work():
                 await jobs.order(jobs.worker((bucket,)), DeleteBodies(bucket, still))
                 await jobs.propose(ForgetObjects(bucket, still))

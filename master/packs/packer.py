@@ -4,10 +4,10 @@ A walk through the chunks fills a bounded list for each class, and waits while t
 takes chunks from the list, in the order of their files. A class has one job at a time, which
 deduplicates best; a long list gets more. A chunk that fails is tried again a few times, at last
 without sharing any segment, and then left to the next walk. The walk passes over chunks for which a
-job would not pay (`_costs.prospects`).
+job would not pay (`costs.prospects`).
 
 Unpacking makes ordinary replicas from the recipe, and then drops the recipe. A rewrite frees the
-dead blocks of a chunk that keeps its replicas, by packing and unpacking it (`_costs.dead_blocks`).
+dead blocks of a chunk that keeps its replicas, by packing and unpacking it (`costs.dead_blocks`).
 """
 
 from __future__ import annotations
@@ -36,30 +36,32 @@ from dfs.messages.packs import (
     UnpackChunk,
     VerifyBodies,
 )
-from dfs.rpc import Handlers, Request
-from dfs.rpc.codec import encode
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.codec import encode
+from master.callbacks import required
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
-from master.connections import required
-from master.packs._costs.dead_blocks import WORTHWHILE_SHARE, DeadBlocks, Rewrite
-from master.packs._costs.prospects import Prospects
-from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
+from master.packs.costs.dead_blocks import WORTHWHILE_SHARE, DeadBlocks, Rewrite
+from master.packs.costs.prospects import Prospects
+from master.packs.costs.replica_shapes import ReplicaShapes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Job, Jobs
 from master.packs.similar import Similar
 from master.packs.walks import Repeated, interval_s, walk
 from master.shared import Shared
-from master.state import chunkmap, queries, storage_classes
-from master.state.pack_commands import (
+from master.state import queries
+from master.state.chunks import chunkmap
+from master.state.packs import storage_classes
+from master.state.packs.pack_commands import (
     BeginUnpacking,
     CommitPacked,
     CommitUnpacked,
     CutTail,
     NoteBusy,
 )
-from master.state.packing import may_pack
+from master.state.packs.packing import may_pack
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)

@@ -27,7 +27,8 @@ from master.packs import layouts
 from master.packs.layouts import Form
 from master.packs.readability import Storages, has_key
 from master.shared import Shared
-from master.state import packs, queries, unreadable_packs
+from master.state import queries
+from master.state.packs import pack_rows, unreadable_packs
 
 FILE_BYTES = 128 << 10  # that a server needs for a body besides its bytes
 
@@ -42,7 +43,7 @@ class Placing:
     # -- existing bodies
 
     def place_of(self, body: Body) -> Place:
-        return Place(body, tuple(map(self.replicas, packs.servers_of(self._tables, body))))
+        return Place(body, tuple(map(self.replicas, pack_rows.servers_of(self._tables, body))))
 
     def replicas(self, servers: Sequence[int]) -> tuple[Replica, ...]:
         entries = ((server, queries.server_entry(self._tables, server)) for server in servers)
@@ -50,7 +51,7 @@ class Placing:
 
     def is_whole(self, number: int) -> bool:
         """Whether the pack exists, with all its copies or pieces in order and on live servers."""
-        pack, known = packs.find(self._tables, number), self._chunkservers
+        pack, known = pack_rows.find(self._tables, number), self._chunkservers
         if pack is None or unreadable_packs.find(self._tables, pack.body):
             return False
         if pack.body.bucket:

@@ -3,8 +3,8 @@
 A pack is suspect if a chunkserver has failed to read it, for a client, a job or fsck. It is also
 suspect if the listing of its bucket lacks its object, or shows another size. A suspicion alone
 changes nothing, since the pack may just have moved. Only a check of the items in use is recorded
-(`master.state.unreadable_packs`). Recorded packs are checked again and again, beginning with the
-item that has failed, so a repaired bucket needs no command.
+(`master.state.packs.unreadable_packs`). Recorded packs are checked again and again, beginning with
+the item that has failed, so a repaired bucket needs no command.
 """
 
 from __future__ import annotations
@@ -15,16 +15,17 @@ from functools import partial
 
 import trio
 
-from dfs.chunk import item_sets
 from dfs.errors import Failure
 from dfs.messages.packs import BodyPage, CheckItems, ItemsChecked, ListBodies
-from dfs.namespace.records import NUMBER_END
+from dfs.rules.chunk import item_sets
+from dfs.rules.namespace.records import NUMBER_END
 from master.packs.jobs import Jobs
 from master.packs.walks import Repeated, used_items, walk
 from master.periodic import polling
 from master.shared import Shared
-from master.state import packs, queries, storage_classes, unreadable_packs
-from master.state.pack_commands import NoteReadCheck
+from master.state import queries
+from master.state.packs import pack_rows, storage_classes, unreadable_packs
+from master.state.packs.pack_commands import NoteReadCheck
 
 log = logging.getLogger(__name__)
 
@@ -95,13 +96,13 @@ class ReadChecks:
         """Check a pack, and record a new result. Returns whether it is readable or gone."""
         with self._env.clock.move_on_after(CHECK_S):
             try:
-                pack = packs.find(self._tables, number)
+                pack = pack_rows.find(self._tables, number)
                 if pack is None:
                     await self._record(NoteReadCheck(number), before=None)
                     return True
                 before = unreadable_packs.find(self._tables, pack.body)
                 result = await self._read(pack, first_item=before.item if before else 0)
-                now = packs.find(self._tables, number)
+                now = pack_rows.find(self._tables, number)
                 if now is not None and now.body == pack.body:
                     await self._record(result, before)
                     return not result.problem
@@ -109,7 +110,7 @@ class ReadChecks:
                 log.debug("%s: pack %x is not checked: %s", self._env.name, number, failure.message)
         return False
 
-    async def _read(self, pack: packs.Pack, first_item: int) -> NoteReadCheck:
+    async def _read(self, pack: pack_rows.Pack, first_item: int) -> NoteReadCheck:
         jobs = self._jobs
         worker = jobs.worker((pack.body.bucket,))
         items = item_sets.decode(pack.items) & await used_items(self._tables, pack.number)
@@ -150,14 +151,14 @@ class ReadChecks:
         self._listed_objects += len(sizes)
 
         async def visit(value: bytes) -> None:
-            body = storage_classes.decode_row(packs.Pack, value).body
+            body = storage_classes.decode_row(pack_rows.Pack, value).body
             if body.bucket != bucket or body.number >= newer_from:
                 return
             is_listed = sizes.get(body.number) == body.length_bytes
             if not is_listed and unreadable_packs.find(self._tables, body) is None:
                 await self._check(body.pack)
 
-        await walk(self._env, partial(packs.after, self._tables), visit)
+        await walk(self._env, partial(pack_rows.after, self._tables), visit)
 
     async def _sizes_in(self, bucket: str) -> dict[int, int]:
         """Return the sizes of a bucket's bodies, by their numbers."""

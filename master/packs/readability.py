@@ -1,9 +1,9 @@
 """Judges whether the packs of a class can be read where they are, and says why not. Pure.
 
-A client asks only some servers for a packed chunk (`master.state.chunkmap.readers_of`). One of them
-needs the class's key, and the buckets of all packs that the chunk uses. So a key on another server
-does not help, and the bucket that the class names now is beside the point. The masters do not
-follow each chunk here: a reader has to reach all buckets in which the class has packs.
+A client asks only some servers for a packed chunk (`master.state.chunks.chunkmap.readers_of`). One
+of them needs the class's key, and the buckets of all packs that the chunk uses. So a key on another
+server does not help, and the bucket that the class names now is beside the point. The masters do
+not follow each chunk here: a reader has to reach all buckets in which the class has packs.
 
 `upkeep` adds each pack during its walk. Missing copies and pieces are counted by repair.
 """

@@ -16,10 +16,10 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from dfs.chunk.handles import PIECE
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, RebuildPiece
+from dfs.rules.chunk.handles import PIECE
 from master.chunks.fleet import Fleet, ServerView
 from master.chunks.repair import Repair
 from master.chunks.replica_notes import Note
@@ -27,8 +27,9 @@ from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import BUSY, Answer, Start, WorkKind
 from master.packs.jobs import Jobs
 from master.shared import Shared
-from master.state import packs, queries, storage_classes
-from master.state.pack_commands import PlanReplicas, ReplacePiece
+from master.state import queries
+from master.state.packs import pack_rows, storage_classes
+from master.state.packs.pack_commands import PlanReplicas, ReplacePiece
 
 log = logging.getLogger(__name__)
 
@@ -97,7 +98,9 @@ class Rebuilding:
 
     def pieces(self, body: Body, fleet: Fleet) -> list[Piece]:
         found = []
-        for handle, servers in zip(body.handles, packs.servers_of(self._tables, body), strict=True):
+        for handle, servers in zip(
+            body.handles, pack_rows.servers_of(self._tables, body), strict=True
+        ):
             server = servers[0] if servers else -1
             is_leaving = self._move_of(handle) == 0
             found.append(Piece(fleet.get(server), self._notes.of(handle).get(server), is_leaving))
@@ -106,7 +109,7 @@ class Rebuilding:
     def move(self, handle: int, target: int) -> bool:
         """Move a piece to that server, or with 0 off its own. Returns whether that is begun."""
         chunk, now = queries.readable_chunk(self._tables, handle), self._env.clock.monotonic()
-        pack = None if chunk is None else packs.find(self._tables, chunk.inode)
+        pack = None if chunk is None else pack_rows.find(self._tables, chunk.inode)
         if chunk is None or pack is None:
             return not target
         if len(self._moves) >= self._limits.repair_queue:
@@ -136,7 +139,7 @@ class Rebuilding:
         return target if self._env.clock.monotonic() < until else None
 
     def next_step(
-        self, pack: packs.Pack, pieces: Sequence[Piece], verdict: Verdict, fleet: Fleet
+        self, pack: pack_rows.Pack, pieces: Sequence[Piece], verdict: Verdict, fleet: Fleet
     ) -> tuple[WorkKind, int, list[int]] | None:
         """Return the most urgent piece that a server can take, and the servers that can."""
         for kind, piece in verdict.work:
@@ -149,7 +152,12 @@ class Rebuilding:
         return None
 
     def _targets(
-        self, pack: packs.Pack, pieces: Sequence[Piece], number: int, kind: WorkKind, fleet: Fleet
+        self,
+        pack: pack_rows.Pack,
+        pieces: Sequence[Piece],
+        number: int,
+        kind: WorkKind,
+        fleet: Fleet,
     ) -> list[int]:
         """Return the servers that can take a piece, the best first; of its tier if possible.
 
@@ -177,7 +185,7 @@ class Rebuilding:
         return []
 
     def _turn(self, _: WorkKind, number: int) -> Answer:
-        pack, fleet = packs.find(self._tables, number), self._repair.views()
+        pack, fleet = pack_rows.find(self._tables, number), self._repair.views()
         if pack is None or not pack.body.m:
             return None
         pieces = self.pieces(pack.body, fleet)
@@ -194,7 +202,7 @@ class Rebuilding:
                 return Start((target,), run, pack.body.piece_bytes, kind)
         return BUSY
 
-    async def _rebuild(self, pack: packs.Pack, piece: int, target: int, kind: WorkKind) -> None:
+    async def _rebuild(self, pack: pack_rows.Pack, piece: int, target: int, kind: WorkKind) -> None:
         jobs, body, old = self._jobs, pack.body, pack.body.handles[piece]
         place = jobs.placing.place_of(body)
         with jobs.begin(StorageClass(pack.storage_class, "")) as job:

@@ -24,12 +24,12 @@ from typing import TypeVar
 
 import trio
 
-from dfs import backoff
-from dfs.chunk.handles import HandleSet
 from dfs.errors import Failure
 from dfs.messages.cluster import ReportReplicas
-from dfs.namespace.records import NUMBER_END
+from dfs.rules.chunk.handles import HandleSet
+from dfs.rules.namespace.records import NUMBER_END
 from dfs.runtime.broadcast import Broadcast
+from dfs.tasks import backoff
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
 from master.packs.adoption import Adoptions
@@ -38,9 +38,10 @@ from master.packs.inventory import Inventory
 from master.packs.jobs import Jobs
 from master.packs.walks import walk
 from master.shared import Shared
-from master.state import leftovers, packs, queries, storage_classes
-from master.state.pack_commands import EndSearch
-from master.state.packs import Pack
+from master.state import queries
+from master.state.packs import leftovers, pack_rows, storage_classes
+from master.state.packs.pack_commands import EndSearch
+from master.state.packs.pack_rows import Pack
 from master.state.records import Chunk
 from master.state.recovery import recovering
 
@@ -227,7 +228,7 @@ class PackSearch:
                 await _each(problems, adoptions.take_recipes, some)
                 self.incomplete += sum(map(adoptions.is_incomplete, some))
             await walk(
-                self._env, partial(packs.after, self._tables), partial(self._visit, problems)
+                self._env, partial(pack_rows.after, self._tables), partial(self._visit, problems)
             )
 
     def _found(self) -> Iterator[list[int]]:

@@ -29,17 +29,17 @@ from dfs.messages.classes import (
     StorageClass,
     Unapplied,
 )
-from dfs.namespace.records import NUMBER_END
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import at_work
+from dfs.rules.namespace.records import NUMBER_END
+from master.callbacks import required
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.connections import required
-from master.packs import _plain_past, census, readability
-from master.packs._costs.replica_shapes import ReplicaShapes
+from master.packs import census, plain_past, readability
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.classes import ClassDefinitions
+from master.packs.costs.replica_shapes import ReplicaShapes
 from master.packs.erasure import Erasure
 from master.packs.following import chunks_in_class, follow
 from master.packs.jobs import LASTING_FAILURES, Jobs
@@ -52,8 +52,9 @@ from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
 from master.packs.walks import Repeated
 from master.periodic import polling
 from master.shared import Shared
-from master.state import leftovers, packs, snapshots, storage_classes
-from master.state.chunkmap import ERASED_TAIL
+from master.state import snapshots
+from master.state.chunks.chunkmap import ERASED_TAIL
+from master.state.packs import leftovers, pack_rows, storage_classes
 from master.state.records import Chunk
 from master.state.recovery import recovering
 
@@ -243,7 +244,7 @@ class PackService:
             self.packer.followed = found
             self._followed_s = self._shared.env.clock.monotonic()
         historic = tuple(self.packer.followed.historic)
-        plain = await _plain_past.keepers(self._shared, files)
+        plain = await plain_past.keepers(self._shared, files)
         return Unapplied(tuple(found.shared.items()), tuple(found.written), historic, *plain)
 
     async def _apply_to_files(self, files: tuple[int, ...], below: int) -> Remaining:
@@ -347,7 +348,7 @@ class PackService:
         problems += self._bucket_problems(list(classes), problems)
         last = self.upkeep.surveys.last
         notes = tuple(note for one in classes if one.key for note in self._exposures(one))
-        is_counting = last is None and next(packs.after(self._tables), None) is not None
+        is_counting = last is None and next(pack_rows.after(self._tables), None) is not None
         return PackStatus(
             lacking=last.lacking if last else 0,
             endangered=last.endangered if last else 0,

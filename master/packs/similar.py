@@ -15,12 +15,13 @@ from contextlib import contextmanager
 from functools import cache
 from itertools import islice
 
-from dfs.chunk.segments import HOOKS, PROBES
 from dfs.messages.packs import FindSimilar, SimilarChunks
-from dfs.namespace.tables import Tables
-from dfs.rpc import Request
+from dfs.net.rpc import Request
+from dfs.rules.chunk.segments import HOOKS, PROBES
+from dfs.rules.namespace.tables import Tables
 from master.packs.jobs import Job, Jobs
-from master.state import packs, queries
+from master.state import queries
+from master.state.packs import pack_rows
 from master.state.records import Chunk
 
 SIMILAR_MAX = 8  # recipes for one chunk, besides those of its bases
@@ -73,7 +74,7 @@ class Similar:
         """Return the chunk's bases, and then those with most of its hooks."""
         tables, matches = self._tables, Counter[int]()
         for hook in probes[:PROBES]:
-            matches.update(islice(packs.with_hook(tables, number, hook), PER_HOOK))
+            matches.update(islice(pack_rows.with_hook(tables, number, hook), PER_HOOK))
         chunk = queries.readable_chunk(tables, handle)
         handles = [base.handle for base in chunk.bases] if chunk else []
         if chunk and chunk.has_tail:

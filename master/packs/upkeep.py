@@ -26,19 +26,19 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps, item_sets
-from dfs.chunk.handles import is_piece
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, NewBody, RewritePack, VerifyBodies
-from master.chunks._durability import PackKind
+from dfs.rules.chunk import bitmaps, item_sets
+from dfs.rules.chunk.handles import is_piece
+from master.callbacks import required
+from master.chunks.durability import PackKind
 from master.chunks.fleet import Fleet
 from master.chunks.margins import damaged_blocks
 from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
-from master.connections import required
 from master.packs.jobs import Jobs
 from master.packs.layouts import Form
 from master.packs.readability import Readability, Storages
@@ -46,9 +46,11 @@ from master.packs.rebuilding import REBUILD, Piece, Rebuilding, judge
 from master.packs.walks import PAGE, Repeated, interval_s, used_items, walk
 from master.periodic import polling
 from master.shared import Shared
-from master.state import chunkmap, leftovers, packs, queries, storage_classes, unreadable_packs
-from master.state.pack_commands import CountDead, ReplaceBody
-from master.state.packs import NS, Pack
+from master.state import queries
+from master.state.chunks import chunkmap
+from master.state.packs import leftovers, pack_rows, storage_classes, unreadable_packs
+from master.state.packs.pack_commands import CountDead, ReplaceBody
+from master.state.packs.pack_rows import NS, Pack
 
 log = logging.getLogger(__name__)
 
@@ -140,20 +142,20 @@ class Upkeep:
 
     def coded_packs(self) -> Counter[PackKind] | None:
         """Return how many there are of each kind; None until a new leader has counted them."""
-        if next(packs.after(self._tables), None) is None:
+        if next(pack_rows.after(self._tables), None) is None:
             return Counter()
         return None if self.surveys.last is None else self.surveys.last.coded
 
     def is_counting(self, since: float) -> bool:
         """Whether there are packs, and what has died in them up to that time is not known yet."""
-        return self._counted_at < since and next(packs.after(self._tables), None) is not None
+        return self._counted_at < since and next(pack_rows.after(self._tables), None) is not None
 
     async def watch(self) -> None:
         """Have the packs walked while there is trouble, and once more after it. Runs for ever."""
         await self.job.run()
 
     async def _survey_if_troubled(self) -> None:
-        has_packs = next(packs.after(self._tables), None) is not None
+        has_packs = next(pack_rows.after(self._tables), None) is not None
         has_trouble = has_packs and self._has_trouble()
         if has_trouble or self._had_trouble:
             self.surveys.wake()
@@ -196,7 +198,7 @@ class Upkeep:
         survey.storages = self._jobs.placing.storages()
         survey.is_early = self._chunkservers.gathering()
         survey.damage = damaged_blocks(self._chunkservers)
-        await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
+        await walk(self._env, partial(pack_rows.after, self._tables), partial(self._visit, survey))
         await self._commit_counts(survey)
         for number, tally in classes.items():
             self._queue_worst(tally)
@@ -220,7 +222,7 @@ class Upkeep:
         if pack.number < leftovers.held_below(self._tables):
             pack = replace(pack, dead=0)
         body, share = pack.body, pack.dead / max(1, item_sets.decode(pack.items).bit_count())
-        copies = sum(map(len, packs.servers_of(self._tables, body))) or 1
+        copies = sum(map(len, pack_rows.servers_of(self._tables, body))) or 1
         stored = body.piece_bytes * copies
         tally.packs += 1
         tally.packed_bytes += body.length_bytes
@@ -295,7 +297,7 @@ class Upkeep:
     def _queue_worst(self, tally: ClassPacks) -> None:
         dead = tally.dead_bytes
         for _, size, number in sorted(tally.worst, reverse=True):
-            pack = packs.find(self._tables, number)
+            pack = pack_rows.find(self._tables, number)
             if pack is not None and dead > self._limits.dead_fraction * tally.stored_bytes:
                 self._queue(tally, pack)
                 dead -= size
@@ -338,13 +340,13 @@ class Upkeep:
     # -- rewriting
 
     def _turn(self, _: WorkKind, key: tuple[int, int]) -> Start | None:
-        pack = packs.find(self._tables, key[0])
+        pack = pack_rows.find(self._tables, key[0])
         one = None if pack is None else storage_classes.find(self._tables, pack.storage_class)
         if pack is None or one is None or pack.body.number != key[1]:
             return None
         with self._jobs.noting(one.number, REWRITE):
             self._jobs.placing.must_carry(one)
-            near = [s for servers in packs.servers_of(self._tables, pack.body) for s in servers]
+            near = [s for servers in pack_rows.servers_of(self._tables, pack.body) for s in servers]
             worker = self._jobs.worker((one.bucket, pack.body.bucket), near)
         return Start((worker,), partial(self._rewrite, pack, one, worker))
 
@@ -360,7 +362,7 @@ class Upkeep:
             new: NewBody = await jobs.order(worker, order)
             buckets = one.bucket, pack.body.bucket
             await jobs.verify(VerifyBodies((new.place,), (), old, order.items), worker, buckets)
-            now = packs.find(self._tables, pack.number)
+            now = pack_rows.find(self._tables, pack.number)
             if now is None:
                 return
             if await used_items(self._tables, pack.number) & present & ~kept:

@@ -16,11 +16,11 @@ from typing import Generic, TypeVar
 import trio
 
 from dfs.errors import Failure
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from dfs.runtime import Env
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import packs
+from master.state.packs import pack_rows
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ async def walk(
 async def used_items(tables: Tables, pack: int) -> int:
     """Return the items of a pack that chunks use. It is exact if `changes` stays the same."""
     used, after = 0, 0
-    while page := list(islice(packs.users(tables, pack, after), PAGE)):
+    while page := list(islice(pack_rows.users(tables, pack, after), PAGE)):
         after = page[-1][0]
         for _, items in page:
             used |= items

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from dfs.runtime import Env
 from master.raft import formats, membership
 from master.raft.formats import Member, Message
-from master.state import shards
+from master.state.volumes import shards
 from master.store import META, Store
 
 log = logging.getLogger(__name__)

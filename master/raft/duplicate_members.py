@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from dfs.config import Raft
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import Refusal
-from dfs.rpc import Connection, Endpoint, meet
+from dfs.net.rpc import Connection, Endpoint, meet
 from dfs.runtime import Clock
 from master.raft.formats import Message
 from master.raft.links import Link, Links

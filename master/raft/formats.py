@@ -5,7 +5,7 @@ Tables (format version: see "format"; all integers big-endian, all else msgpack)
     journal   u64 index -> u64 term, then the entry: one byte of kind (0 commands, 1 no-op,
               2 change of membership) and its body: an encoded `master.state.commands.CommandBatch`,
               nothing, or [verb, id, address, nonce] with the verb "add", "remove" or "move".
-              "move" gives a member a new address, from level 1 on (`dfs.upgrade.levels`). The
+              "move" gives a member a new address, from level 1 on (`dfs.rules.levels`). The
               entry ["level", CommandBatch] has kind 2, too; it raises the state's level
     members   u64 id -> [address, nonce, present]; replicated. A removed master's record stays,
               with present False, so that its id is never given out again

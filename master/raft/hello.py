@@ -5,7 +5,7 @@ These functions only read this master's store.
 
 from __future__ import annotations
 
-from dfs.upgrade.levels import OURS, Release, refusal
+from dfs.rules.levels import OURS, Release, refusal
 from master.raft import membership
 from master.raft.formats import Member, Message
 from master.state.level import level_of

@@ -25,9 +25,9 @@ import trio
 from dfs.config import Master, Raft
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import RaftMessage
-from dfs.rpc import Connection, Endpoint, Handlers, connect
+from dfs.net.rpc import Connection, Endpoint, Handlers, connect
+from dfs.rules.levels import Release
 from dfs.runtime import Env
-from dfs.upgrade.levels import Release
 from master.raft import formats
 from master.raft.formats import Message
 

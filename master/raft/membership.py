@@ -21,8 +21,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dfs.errors import Code, Failure, unknown_format
+from dfs.rules.levels import HIGHEST
 from dfs.runtime import Env
-from dfs.upgrade.levels import HIGHEST
 from master.raft import formats
 from master.raft.formats import Member
 from master.raft.journal import StoreJournal

@@ -7,7 +7,7 @@ One round of the loop (it does what `core` demands of its caller):
 
 During a flush the event loop goes on: messages queue in a bounded inbox, reads under the lease are
 answered, and proposals are collected for the next entry. `flushing` decides what is written, and
-`_long_flushes` keeps the heartbeats going.
+`long_flushes` keeps the heartbeats going.
 
 While the loop rests and the disk is quick, the usual steps of a commit run in the task that has the
 proposal or the message (`_short_step`). They never wait, so steps still follow one another.
@@ -35,15 +35,13 @@ from dfs.daemon.setup_report import loopback_address
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import FetchSnapshot, RaftMessage
 from dfs.messages.common import Done
-from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
+from dfs.net.rpc import Connection, Endpoint, Handlers, Reply, Request
+from dfs.rules.levels import OURS, Release
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.current import current_env
-from dfs.upgrade.levels import OURS, Release
 from master.raft import duplicate_members, formats, membership
 from master.raft import hello as greeting
-from master.raft._long_flushes import LongFlushes
-from master.raft._peer_health import PeerHealth
 from master.raft.bootstrap import FirstStart
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
@@ -51,8 +49,10 @@ from master.raft.flushing import Flusher
 from master.raft.formats import Member, Message
 from master.raft.learners import Learners
 from master.raft.links import Links
+from master.raft.long_flushes import LongFlushes
 from master.raft.membership_changes import MembershipChanges
 from master.raft.meter import RaftMeter
+from master.raft.peer_health import PeerHealth
 from master.raft.proposals import Proposals, Waiter
 from master.raft.reachability import Reachability
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values

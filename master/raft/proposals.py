@@ -17,7 +17,7 @@ import trio
 
 from dfs.config import Raft
 from dfs.errors import Code, Failure
-from dfs.rpc import codec
+from dfs.net.rpc import codec
 from dfs.runtime.broadcast import Broadcast
 from master.raft import formats
 from master.state.commands import CommandBatch

@@ -22,7 +22,7 @@ import trio
 
 from dfs.config import WILDCARD_HOSTS, Master
 from dfs.errors import Failure
-from dfs.rpc import Endpoint, meet
+from dfs.net.rpc import Endpoint, meet
 from dfs.runtime import Env
 from master.raft.formats import Message
 from master.raft.links import Link, Links

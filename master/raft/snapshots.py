@@ -31,7 +31,7 @@ import xxhash
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import FetchSnapshot, SnapshotPiece
-from dfs.rpc import Connection, Reply
+from dfs.net.rpc import Connection, Reply
 from dfs.runtime import Env, WriteBatch, write_ahead_log
 from dfs.runtime.disk import Disk, File
 from master.raft import formats

@@ -181,7 +181,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
     def _outgoing_vote(self, node: NumberedNode, message: Message) -> Message:
         return message
 
-    # -- during a flush (`_long_flushes`)
+    # -- during a flush (`long_flushes`)
 
     def send_bare_heartbeats(self) -> None:
         core = self._core

@@ -16,14 +16,14 @@ from typing import TypeVar
 
 import msgpack
 
-from dfs.chunk.handles import is_of_pack, is_piece
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.checking import Severity
 from dfs.messages.packs import Body
+from dfs.rules.chunk.handles import is_of_pack, is_piece
 from master.state.commands import AdjustCounts, AdjustInode, AttachInode, MendRecords, RecordChange
-from master.state.past import Old
 from master.state.records import Chunk
+from master.state.snapshots.past import Old
 
 T = TypeVar("T")
 

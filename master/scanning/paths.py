@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
-from dfs.namespace.records import decode_entry, key_number, range_of
-from dfs.namespace.tables import Readable
+from dfs.rules.namespace.records import decode_entry, key_number, range_of
+from dfs.rules.namespace.tables import Readable
 from master import tables as names
 from master.scanning.findings import RECORDS_PER_TICK, Found, Unreadable, decoded
 from master.scanning.table_reader import NUMBER_BYTES, find_inode, is_directory

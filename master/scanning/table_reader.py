@@ -6,8 +6,8 @@ import stat
 from collections.abc import Iterator
 from functools import partial
 
-from dfs.namespace.records import Inode, key, key_number
-from dfs.namespace.tables import Readable, Tables
+from dfs.rules.namespace.records import Inode, key, key_number
+from dfs.rules.namespace.tables import Readable, Tables
 from master import tables as names
 from master.scanning.findings import Unreadable, decoded
 

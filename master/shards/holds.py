@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.shards import Hold, HoldVolume
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import at_work
 from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import volumes
+from master.state.volumes import volume_rows
 
 RECALL_S = 120.0  # for owners to write out their data
 
@@ -60,6 +60,10 @@ class HoldService:
 
         Its directory is owned too, and the recall of that commits it.
         """
-        tags = {one: volumes.tag_of(self._tables, one) for one in self._leases.table.all_owned()}
-        inside = {tag for tag in set(tags.values()) if volumes.covers(self._tables, volume, tag)}
+        tags = {
+            one: volume_rows.tag_of(self._tables, one) for one in self._leases.table.all_owned()
+        }
+        inside = {
+            tag for tag in set(tags.values()) if volume_rows.covers(self._tables, volume, tag)
+        }
         return [inode for inode, tag in tags.items() if tag in inside]

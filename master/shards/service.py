@@ -16,14 +16,15 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import OpenSession
 from dfs.messages.shards import BindVolume, GetJunctions, Junctions, PutShard
-from dfs.rpc import Handler, Handlers, Request
-from dfs.rpc.service import at_work
+from dfs.net.rpc import Handler, Handlers, Request
+from dfs.net.rpc.service import at_work
 from master.leases.committing import commit
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSession, LiveSessions
 from master.shared import Shared
-from master.state import credentials, queries, shards
+from master.state import queries
 from master.state.mirror.records import must_be_whole
+from master.state.volumes import credentials, shards
 
 log = logging.getLogger(__name__)
 

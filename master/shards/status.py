@@ -10,21 +10,15 @@ import xxhash
 
 from dfs.errors import Failure
 from dfs.messages.shards import Hold, Shards, ShardStatus
-from dfs.namespace import shard_inodes
-from dfs.namespace.queries import find_inode
-from dfs.namespace.shared_settings import class_terms, role_terms, schedule_terms
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace import shard_inodes
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.shared_settings import class_terms, role_terms, schedule_terms
+from dfs.rules.namespace.tables import Tables
 from master.shared import Shared
-from master.state import (
-    audit,
-    credentials,
-    queries,
-    shards,
-    snapshots,
-    storage_classes,
-    volume_holds,
-    volumes,
-)
+from master.state import queries, snapshots
+from master.state.activity import audit
+from master.state.packs import storage_classes
+from master.state.volumes import credentials, shards, volume_holds, volume_rows
 
 
 def shard_status(shared: Shared) -> ShardStatus | None:
@@ -32,7 +26,7 @@ def shard_status(shared: Shared) -> ShardStatus | None:
     config, tables = shared.config, shared.tables
     status = ShardStatus(config.shard, config.region)
     with suppress(Failure, struct.error):  # a record is damaged; the rest of the status is of use
-        others, regions = shards.others(tables), volumes.regions(tables)
+        others, regions = shards.others(tables), volume_rows.regions(tables)
         if not (config.shard or config.region or others.shards or regions):
             return None
         status = ShardStatus(config.shard, config.region, others)
@@ -41,7 +35,7 @@ def shard_status(shared: Shared) -> ShardStatus | None:
             number=config.shard,
             region=config.region,
             others=others,
-            volumes=volumes.count(tables),
+            volumes=volume_rows.count(tables),
             numbers_used=max(0, queries.next_inode(tables) - numbers.start) / len(numbers),
             bound_to=regions,
             settings=_settings(tables),

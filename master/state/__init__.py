@@ -1,9 +1,22 @@
-"""The replicated state machine: namespace, chunk map, sessions, registry (see design C3, C7).
+"""The replicated state machine: all that every master stores and agrees on (invariants C3, C7).
 
-`machine` applies log entries, `queries` reads the state, and `records` describes every table. The
-other modules implement the commands, grouped by subject. `sessions` ensures that each operation is
-applied exactly once. `orphans` frees records that nothing refers to any more. All modules work on
-`master.tables.Tables` and use no clock, no randomness, no disk and no network.
+`machine` applies log entries, which hold `commands`. `queries` reads the state, and `records`
+describes every table. `sessions` ensures that each operation is applied exactly once. The packages
+implement the commands by subject:
+
+    files        what follows from changes of inodes and names
+    chunks       the chunk map, replicas, and the registry of chunkservers
+    packs        storage classes and packs
+    quotas       limits and their use
+    volumes      volumes, credentials and shards
+    trash        lost names, versions, and restoring them
+    snapshots    the catalog, and the old values of rows
+    activity     the feed of changes, the audit trail, and alerts
+    identities   ids that follow a file when it is replaced
+    erasure      the removal of files from all history
+    mirror       what a second site needs
+
+All modules work on `master.tables.Tables` and use no clock, no randomness, no disk and no network.
 """
 
 from __future__ import annotations

@@ -25,9 +25,9 @@ from typing import NamedTuple
 from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
-from dfs.namespace.records import FORMAT
-from dfs.namespace.tables import Tables
-from dfs.upgrade import levels
+from dfs.rules import levels
+from dfs.rules.namespace.records import FORMAT
+from dfs.rules.namespace.tables import Tables
 from master.state import records, snapshots
 from master.state.level import level_at_least
 from master.state.transaction import Transaction

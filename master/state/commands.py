@@ -16,7 +16,7 @@ from dfs.messages.common import Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.metadata import Numbered
 from dfs.messages.snapshots import SetAccess, SetSchedule
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class CommandBatch(Message, tag=220):
@@ -278,7 +278,7 @@ class AdjustCounts(Message, tag=244):
 
 
 class RaiseLevel(Message, tag=211):
-    """Raise the state to that level (`dfs.upgrade.levels`). Answers Done.
+    """Raise the state to that level (`dfs.rules.levels`). Answers Done.
 
     The command has a log entry of its own. Masters that know no levels cannot read that entry
     (`formats.RAISE`). `is_new`: the cluster was not upgraded, but began with this release.
@@ -293,7 +293,7 @@ class RaiseLevel(Message, tag=211):
 class CloseEnd(Message, tag=212):
     """Commit the deferred size that a dead client has stored in a chunk. Answers Done.
 
-    Applies only if the file has a deferred size under `note` (`master.state.deferred_sizes`).
+    Applies only if the file has a deferred size under `note` (`master.state.files.deferred_sizes`).
     `end_bytes` and `blocks` are those of the chunk `index`; -1: nothing was stored under this note.
     """
 
@@ -305,7 +305,7 @@ class CloseEnd(Message, tag=212):
 
 
 class RestoreName(Message, tag=213):
-    """Bring a lost name back (`master.state.restoring`). Answers Attributes, or Refused.
+    """Bring a lost name back (`master.state.trash.restoring`). Answers Attributes, or Refused.
 
     The fields are those of `messages.trash.BringBack`. `directory_ns`: the mtime that the directory
     gets; 0: now. `since_ns`: when the removal of the tree began that a directory was a part of.
@@ -324,7 +324,7 @@ class RestoreName(Message, tag=213):
     since_ns: int = 0
     covers_ns: int = 0
     in_place: bool = False
-    leaves_version: bool = False  # from level 11 on: `master.state.restored_versions`
+    leaves_version: bool = False  # from level 11 on: `master.state.trash.restored_versions`
 
 
 class WakeKept(Message, tag=336):
@@ -341,7 +341,7 @@ class ForgetLost(Message, tag=214):
 
     Unless `wholly` is set, a directory that has lost names itself stays until these end. From level
     3 on every record stays then that has not ended, by itself and with the tree that it is part of.
-    Notes of `master.state.name_ages` that are due go, too.
+    Notes of `master.state.trash.name_ages` that are due go, too.
     """
 
     records: tuple[bytes, ...]
@@ -368,7 +368,7 @@ class KeepLost(Message, tag=215):
 
 
 class SetFeed(Message, tag=216):
-    """Turn the feed of changes on or off (`master.state.feed`). Answers Done."""
+    """Turn the feed of changes on or off (`master.state.activity.feed`). Answers Done."""
 
     on: bool
 
@@ -387,7 +387,7 @@ class IndexNames(Message, tag=332):
 
 
 class OddNamesFlagged(Message, tag=1725):
-    """End the work of `master.state.odd_names`, from level 22 on. Answers Done."""
+    """End the work of `master.state.files.odd_names`, from level 22 on. Answers Done."""
 
 
 class TakeSnapshot(Message, tag=300):
@@ -411,7 +411,7 @@ class TakeSnapshot(Message, tag=300):
 
 
 class ProtectSnapshot(Message, tag=1790):
-    """A rewind to that snapshot begins (`master.state._occasions`). Answers Done, or ENOENT."""
+    """A rewind to that snapshot begins (`master.state.snapshots.occasions`). Answers Done, or ENOENT."""
 
     number: int
     volume: int
@@ -444,7 +444,7 @@ class DropSnapshot(Message, tag=302):
 
 
 class SweepPast(Message, tag=303):
-    """Deal with up to `limit` records of a removed snapshot (`master.state.past`). Answers Done."""
+    """Deal with up to `limit` records of a removed snapshot (`master.state.snapshots.past`). Answers Done."""
 
     limit: int
 

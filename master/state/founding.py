@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 
 from dfs.errors import Failure
-from dfs.namespace.tables import Readable, Tables
+from dfs.rules.namespace.tables import Readable, Tables
 from dfs.runtime.disk import WriteBatch
 from dfs.runtime.env import Random
 from master.state.records import decode_number, encode_number

@@ -1,6 +1,6 @@
 """The level of the state. It says which release's commands and records the state may hold.
 
-`dfs.upgrade.levels` describes levels. The level is stored in the number of the state's format,
+`dfs.rules.levels` describes levels. The level is stored in the number of the state's format,
 which is 1 at level 0 and rises with the level. That number is the first byte of the record "format"
 in `settings`. So releases that know no levels refuse a state that they could not read.
 """
@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
-from dfs.namespace.records import FORMAT
-from dfs.namespace.tables import Readable
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace.records import FORMAT
+from dfs.rules.namespace.tables import Readable
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.records import FORMAT_KEY

@@ -13,7 +13,7 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
-from dfs.messages._alerts import Alert, DismissAlert
+from dfs.messages.alerts import Alert, DismissAlert
 from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
@@ -34,14 +34,8 @@ from dfs.messages.shards import BindVolume, HoldVolume, PutShard
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.messages.usage import SpaceSample
 from dfs.messages.volumes import FollowVolume, SetVolume
-from dfs.namespace.cloning import is_from_snapshot
-from dfs.namespace.operations import RULES
-from dfs.namespace.records import TIME_MAX_NS
-from dfs.namespace.refusals import as_answer
-from dfs.namespace.rows import Rows
-from dfs.namespace.tables import Tables
-from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import (
+from dfs.net.rpc.codec import decode, decode_as
+from dfs.rules.levels import (
     AT_REST,
     HARDWARE,
     KEPT_TRUNCATIONS,
@@ -50,55 +44,26 @@ from dfs.upgrade.levels import (
     REWIND,
     SPEED,
 )
+from dfs.rules.namespace.cloning import is_from_snapshot
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.records import TIME_MAX_NS
+from dfs.rules.namespace.refusals import as_answer
+from dfs.rules.namespace.rows import Rows
+from dfs.rules.namespace.tables import Tables
 from master.state import (
-    _alerts,
-    _occasions,
-    _quota_moves,
-    access_times,
-    audit,
-    chunk_tails,
-    chunks,
     clock_jumps,
-    copy_moves,
-    credential_commands,
-    credentials,
-    deferred_sizes,
-    detached_files,
-    effects,
-    feed,
     founding,
-    idleness,
-    inode_classes,
-    junctions,
     level,
-    name_index,
-    numbers,
-    odd_names,
-    orphans,
-    pack_commands,
-    pack_recovery,
-    packing,
-    quota_use,
-    quotas,
     recovery,
-    registry,
     remains,
     repair,
-    replicas,
-    reservations,
-    restoring,
     search,
     sessions,
-    shards,
     snapshots,
-    space_samples,
-    storage_classes,
     trash,
-    unreadable_packs,
-    volume_borders,
-    volume_holds,
 )
-from master.state._tiering_records import PutUses, ReturnFile
+from master.state.activity import alerts, audit, feed
+from master.state.chunks import chunk_tails, file_chunks, registry, replicas, space_samples
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -139,28 +104,58 @@ from master.state.commands import (
     TakeSnapshot,
     WakeKept,
 )
-from master.state.confinement import Confinement
 from master.state.erasure import commands as erasing
 from master.state.erasure import history as erased_history
 from master.state.erasure import present as erased_present
-from master.state.erasure._webdav_notes import DropVacated, drop_vacated
+from master.state.erasure.webdav_notes import DropVacated, drop_vacated
+from master.state.files import (
+    access_times,
+    copy_moves,
+    deferred_sizes,
+    effects,
+    name_index,
+    numbers,
+    odd_names,
+    orphans,
+)
 from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
-from master.state.mirror._volumes import follow_volume
-from master.state.snapshots import view
+from master.state.mirror.volumes import follow_volume
+from master.state.packs import (
+    idleness,
+    inode_classes,
+    pack_commands,
+    pack_recovery,
+    packing,
+    storage_classes,
+    unreadable_packs,
+)
+from master.state.packs.tiering_records import PutUses, ReturnFile
+from master.state.quotas import quota_moves, quota_rules, quota_use
+from master.state.snapshots import occasions, view
 from master.state.transaction import Observer, Transaction
-from master.state.trash import _read_only
+from master.state.trash import detached_files, read_only, restoring
+from master.state.volumes import (
+    credential_commands,
+    credentials,
+    junctions,
+    reservations,
+    shards,
+    volume_borders,
+    volume_holds,
+)
+from master.state.volumes.confinement import Confinement
 
 # Operations that also change records outside the namespace.
 _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {
-    ops.AllocateChunks: chunks.allocate_chunks,
-    ops.CommitWrite: chunks.commit_write,
-    ops.ReplaceChunk: chunks.replace_chunk,
+    ops.AllocateChunks: file_chunks.allocate_chunks,
+    ops.CommitWrite: file_chunks.commit_write,
+    ops.ReplaceChunk: file_chunks.replace_chunk,
     ops.SetClass: inode_classes.set_class,
-    ops.SetQuota: quotas.set_quota,
-    ops.InheritQuota: quotas.inherit_quota,
+    ops.SetQuota: quota_rules.set_quota,
+    ops.InheritQuota: quota_rules.inherit_quota,
     ops.MakeJunction: junctions.make_junction,
     ops.RemoveJunction: junctions.remove_junction,
 }
@@ -173,7 +168,9 @@ def _perform(
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
     transaction.operation, transaction.called_ns = operation, numbered.at_ns
     caller: Credentials | None = getattr(operation, "caller", None)
-    if type(operation) is ops.ReplaceChunk and not chunks.commits_write(transaction, operation):
+    if type(operation) is ops.ReplaceChunk and not file_chunks.commits_write(
+        transaction, operation
+    ):
         caller = None
     transaction.uid = 0 if caller is None else trash.who(transaction.tables, caller)
     transaction.empties, transaction.keep = 0, getattr(operation, "keep", 0)
@@ -191,11 +188,11 @@ def _perform(
         if isinstance(operation, ops.DropReplicas):
             return replicas.drop_replicas(transaction, operation, command.least_replicas)
         if isinstance(operation, ops.TakeRoom):
-            return quotas.reserve_quota(transaction, operation)
+            return quota_rules.reserve_quota(transaction, operation)
         if not transaction.is_answered:
             volume_holds.check(transaction.tables, operation)
             if transaction.level >= READ_ONLY_TRASH:
-                _read_only.check(transaction.tables, operation)
+                read_only.check(transaction.tables, operation)
         rows = numbers.rows_for(transaction, numbered)
         rows.flags_odd_names = transaction.level >= PLAIN_NAMES
         # A client that has answered has applied this rule itself, unless it is older.
@@ -210,9 +207,9 @@ def _perform(
         if transaction.check_rows is not None:
             transaction.check_rows(rows)
         if ops.reassigns(operation):
-            _quota_moves.check(transaction.tables, rows, operation, transaction.sender)
+            quota_moves.check(transaction.tables, rows, operation, transaction.sender)
         elif not transaction.is_answered and type(operation) is not ops.ChargeDirectory:
-            quotas.check(transaction, rows)
+            quota_rules.check(transaction, rows)
     except Failure as failure:
         return _refused(failure)
     effects.carry_out(transaction, rows)
@@ -343,8 +340,8 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     DropSnapshot: snapshots.drop_snapshot,
     ProtectSnapshot: snapshots.protect_snapshot,
     SkipSnapshot: snapshots.skip_snapshot,
-    Alert: _alerts.put_alert,
-    DismissAlert: _alerts.dismiss_alert,
+    Alert: alerts.put_alert,
+    DismissAlert: alerts.dismiss_alert,
     SweepPast: effects.sweep_past,
     SetSchedule: snapshots.set_schedule,
     SetAccess: snapshots.set_access,
@@ -405,8 +402,8 @@ _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((AssignIdentity, PassIdentity, ExpectCopyMove), mirror.must_be_writable),
     **dict.fromkeys((TakeSnapshot, ReapOrphans), mirror.must_be_whole),
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
-    **dict.fromkeys((ProtectSnapshot, SkipSnapshot), _occasions.must_have_level),
-    **dict.fromkeys((Alert, DismissAlert), _occasions.must_have_level),
+    **dict.fromkeys((ProtectSnapshot, SkipSnapshot), occasions.must_have_level),
+    **dict.fromkeys((Alert, DismissAlert), occasions.must_have_level),
     **dict.fromkeys((erasing.RemoveNames, DropVacated, ReturnFile), mirror.must_be_writable),
     **dict.fromkeys((erasing.EraseOldNames, erasing.EraseOldRows), mirror.must_be_whole),
 }

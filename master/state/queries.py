@@ -1,6 +1,6 @@
 """Reads the state: pure functions over the tables, for the leader's services.
 
-Queries about the namespace alone are in `dfs.namespace.queries`.
+Queries about the namespace alone are in `dfs.rules.namespace.queries`.
 """
 
 from __future__ import annotations
@@ -11,17 +11,18 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TypeVar
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.metadata import ChunkMap
-from dfs.namespace import extents
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
-from dfs.namespace.refusals import check_regular
-from dfs.namespace.tables import Readable, Tables
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace import extents
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
+from dfs.rules.namespace.refusals import check_regular
+from dfs.rules.namespace.tables import Readable, Tables
 from master import tables as names
-from master.state import chunkmap, digest, records, snapshots
+from master.state import digest, records, snapshots
+from master.state.chunks import chunkmap
 from master.state.records import Chunk, Counters, Mode, SessionRecord
 from master.tables import STATE_TABLES
 

@@ -1,6 +1,6 @@
 """The keys and values of all records that the masters keep besides the namespace's rows.
 
-As in `dfs.namespace.records`: a value begins with the byte of its format, 1, integers are
+As in `dfs.rules.namespace.records`: a value begins with the byte of its format, 1, integers are
 big-endian, `#` is an unsigned integer of 64 bits.
 
     table         key              value after the format byte
@@ -15,7 +15,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
     deletions     # server, # handle   i64 time in ns when it was recorded
     servers       # server         u16 length of the address, address, zone
     modes         # server, path   u8 mode, two times in ns (see `Mode`; path "": the server itself)
-    quotas, rooms                  see `master.state.quota_use`
+    quotas, rooms                  see `master.state.quotas.quota_use`
     counters      "counters"       the fields of `Counters`, fixed layout
     settings      "format"         nothing: the format byte is that of the whole state, which is 1
                                    and the state's level (see `master.state.level`)
@@ -24,18 +24,18 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "machine", # server   the name of its machine, if it has one; from level 6 on
                   "versions"     new versions of chunks are above this number (see `next_version`)
                   "lost …"       see `master.state.trash`
-                  "names …"      see `master.state.name_index`
+                  "names …"      see `master.state.files.name_index`
                   "identity …"   see `master.state.identities.records`
-                  "note …"       see `master.state.expiring_notes`
-                  "credential …", "limited session …"   see `master.state.credentials`
+                  "note …"       see `master.state.files.expiring_notes`
+                  "credential …", "limited session …"   see `master.state.volumes.credentials`
                   "erasure …"    see `master.state.erasure.records`
-                  "shard …"      see `master.state.shards`
-                  "feed …"       see `master.state.feed`
-                  "snap …"       see `master.state.snapshots` and `master.state.past`
+                  "shard …"      see `master.state.volumes.shards`
+                  "feed …"       see `master.state.activity.feed`
+                  "snap …"       see `master.state.snapshots` and `master.state.snapshots.past`
                   "writable from"   see `master.state.recovery`
-                  "pack …"       see `master.state.packs`
-                  "open end", # inode   two numbers (see `master.state.deferred_sizes`)
-                  "quota t", # inode    see `master.state._temporary_quotas`
+                  "pack …"       see `master.state.packs.pack_rows`
+                  "open end", # inode   two numbers (see `master.state.files.deferred_sizes`)
+                  "quota t", # inode    see `master.state.quotas.temporary_quotas`
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ import struct
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from dfs.chunk.bitmaps import ALL_BLOCKS, BASES_MAX
-from dfs.chunk.handles import is_of_pack, is_piece
-from dfs.chunk.redundancy import Redundancy, from_code
 from dfs.layout import BLOCKS_PER_CHUNK
-from dfs.namespace.records import FORMAT, check_format
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.chunk.bitmaps import ALL_BLOCKS, BASES_MAX
+from dfs.rules.chunk.handles import is_of_pack, is_piece
+from dfs.rules.chunk.redundancy import Redundancy, from_code
+from dfs.rules.namespace.records import FORMAT, check_format
+from dfs.rules.namespace.storage_classes import key_of
 
 SERVER_END = 2**32
 
@@ -137,13 +137,13 @@ class Chunk:
     # copy-on-write. So readers, and old dumps that refer to the chunk, never see the later data of
     # another file.
     shared: bool = False
-    storage_class: int = 0  # that of its file (`dfs.namespace.storage_classes`)
+    storage_class: int = 0  # that of its file (`dfs.rules.namespace.storage_classes`)
     made_s: int = 0  # since 1970 UTC; 0: before level 4
     busy_s: int = 0  # when it was last found to be in constant use; 0: never
     borrowers: int = 0  # number of overlays that have it as a base; it stays while there are any
     bases: tuple[Base, ...] = ()  # the map of an overlay
     packing: Packing | None = None  # a packed chunk has no servers
-    cut_bytes: int = 0  # nothing reads beyond this (`master.state.chunk_tails`); 0: no limit
+    cut_bytes: int = 0  # nothing reads beyond this (`master.state.chunks.chunk_tails`); 0: no limit
     length_bytes: int = 0  # as it is stored; known only once its extents are truncated
     key_class: int = 0  # the class whose key encrypts its replicas; 0: they are plain
 

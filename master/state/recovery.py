@@ -10,7 +10,7 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_re
     sessions      end, with all their answers: it is unknown which answers their clients got
     inodes        the next one, and every `data_version`, go up by JUMP: an old client may
                   know a later file under the same number, or later data of the same version. In a
-                  shard the next one goes up by less (`dfs.namespace.shard_inodes`)
+                  shard the next one goes up by less (`dfs.rules.namespace.shard_inodes`)
     chunks        the next handle goes up by JUMP: servers may hold later chunks; so does the next
                   version of each (`replicas.next_version`): they may hold later versions. Both
                   also go up with the time, since the dump may have been loaded before
@@ -39,14 +39,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from dfs.chunk import bitmaps
-from dfs.chunk.handles import FILES_END
-from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, RECOVERY_JUMP
 from dfs.messages.common import Done
-from dfs.namespace import shard_inodes
-from dfs.namespace.records import (
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.handles import FILES_END
+from dfs.rules.chunk.redundancy import PIECES_MAX
+from dfs.rules.levels import AT_REST
+from dfs.rules.namespace import shard_inodes
+from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
     Extent,
@@ -56,29 +57,22 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.tables import Readable, Tables
+from dfs.rules.namespace.tables import Readable, Tables
 from dfs.runtime import WriteBatch
-from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import (
-    chunkmap,
-    deferred_sizes,
-    leftovers,
-    past,
-    records,
-    references,
-    remains,
-    reservations,
-    shards,
-    snapshots,
-)
+from master.state import records, remains, snapshots
+from master.state.chunks import chunkmap, references
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
-from master.state.leftovers import Search
+from master.state.files import deferred_sizes
 from master.state.level import level_at_least
-from master.state.quota_use import without_promises
+from master.state.packs import leftovers
+from master.state.packs.leftovers import Search
+from master.state.quotas.quota_use import without_promises
 from master.state.records import Chunk, Counters, Orphan, OrphanKind
+from master.state.snapshots import past
 from master.state.transaction import Transaction
+from master.state.volumes import reservations, shards
 
 RECOVERING_KEY = b"recovering"
 WRITABLE_KEY = b"writable from"

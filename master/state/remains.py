@@ -21,16 +21,18 @@ from msgspec.structs import replace
 from dfs.messages.common import Done, Refused
 from dfs.messages.locks import Lock
 from dfs.messages.remains import DropRemains
-from dfs.namespace.locks import EVERY_LOCK, Locks, exclude
-from dfs.namespace.quotas import Use
-from dfs.namespace.records import decode_blob, encode_blob, key, key2, key_number, range_of
-from dfs.namespace.tables import Readable, Tables
-from dfs.rpc.codec import Message, decode, decode_as, encode
-from master.state import credentials, quota_use, reservations, sessions
+from dfs.net.rpc.codec import Message, decode, decode_as, encode
+from dfs.rules.namespace.locks import EVERY_LOCK, Locks, exclude
+from dfs.rules.namespace.quotas import Use
+from dfs.rules.namespace.records import decode_blob, encode_blob, key, key2, key_number, range_of
+from dfs.rules.namespace.tables import Readable, Tables
+from master.state import sessions
 from master.state.commands import EndSession
 from master.state.mirror import records as mirror
+from master.state.quotas import quota_use
 from master.state.records import SessionRecord
 from master.state.transaction import Transaction
+from master.state.volumes import credentials, reservations
 from master.tables import ANSWERS, ROOMS, SETTINGS
 
 PREFIX = b"remains "

@@ -14,8 +14,10 @@ from typing import Final
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
-from dfs.namespace.directories import add_entry, find_entry
-from dfs.namespace.records import (
+from dfs.rules import levels
+from dfs.rules.levels import AT_REST
+from dfs.rules.namespace.directories import add_entry, find_entry
+from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
     Inode,
@@ -23,25 +25,12 @@ from dfs.namespace.records import (
     encode_entry,
     key,
 )
-from dfs.namespace.refusals import refusal
-from dfs.namespace.rows import Changes, Rows
-from dfs.namespace.tables import ROW_TABLES
-from dfs.upgrade import levels
-from dfs.upgrade.levels import AT_REST
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.rows import Changes, Rows
+from dfs.rules.namespace.tables import ROW_TABLES
 from master import tables as names
-from master.state import (
-    _tiering_records,
-    credentials,
-    effects,
-    evictions,
-    feed,
-    name_index,
-    packs,
-    past,
-    reservations,
-    snapshots,
-    volumes,
-)
+from master.state import snapshots
+from master.state.activity import evictions, feed
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -49,9 +38,13 @@ from master.state.commands import (
     MendRecords,
     RecordChange,
 )
+from master.state.files import effects, name_index
 from master.state.level import level_at_least
+from master.state.packs import pack_rows, tiering_records
 from master.state.records import Orphan, OrphanKind
+from master.state.snapshots import past
 from master.state.transaction import Transaction
+from master.state.volumes import credentials, reservations, volume_rows
 
 LOST_NAME = b"lost+found"
 LOST_MODE = 0o700
@@ -84,16 +77,16 @@ _OF_SNAPSHOTS = (
 )
 LEVEL = levels.RETENTION  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
-_OF_PACKS = (packs.PACKS, packs.USES, packs.HOOKS, packs.OBJECTS)
+_OF_PACKS = (pack_rows.PACKS, pack_rows.USES, pack_rows.HOOKS, pack_rows.OBJECTS)
 # These are only dropped.
 _OF_TENANTS = (
     credentials.BY_NAME,
     credentials.BY_SESSION,
     reservations.PREFIX,
-    volumes.VOLUMES,
-    volumes.KEPT,
+    volume_rows.VOLUMES,
+    volume_rows.KEPT,
 )
-_OF_TIERS = tuple(prefix for prefix, _ in _tiering_records.KINDS)
+_OF_TIERS = tuple(prefix for prefix, _ in tiering_records.KINDS)
 _OF_FILES = (names.DENTRIES, names.EXTENTS, names.CONTENTS)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (

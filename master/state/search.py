@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dfs.messages.common import Done
 from dfs.messages.search import ExpectSearch
-from dfs.namespace.records import FORMAT
-from dfs.namespace.tables import Tables
-from dfs.upgrade.levels import OFFICE
+from dfs.rules.levels import OFFICE
+from dfs.rules.namespace.records import FORMAT
+from dfs.rules.namespace.tables import Tables
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 

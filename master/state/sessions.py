@@ -17,15 +17,23 @@ import msgspec
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
-from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, key_number, range_of
-from dfs.namespace.refusals import as_answer
-from dfs.rpc.codec import decode, encode
-from dfs.upgrade.levels import AT_REST, ENCRYPTED_REPLICAS, SPEED, TENANTS
+from dfs.net.rpc.codec import decode, encode
+from dfs.rules.levels import AT_REST, ENCRYPTED_REPLICAS, SPEED, TENANTS
+from dfs.rules.namespace.records import (
+    NUMBER_END,
+    decode_blob,
+    encode_blob,
+    key2,
+    key_number,
+    range_of,
+)
+from dfs.rules.namespace.refusals import as_answer
 from master import tables as names
-from master.state import credentials, quota_use, reservations
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
+from master.state.quotas import quota_use
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction
+from master.state.volumes import credentials, reservations
 
 WINDOW = 65536
 PURGES_PER_COMMAND = 64  # and two more per operation, so that deletion keeps up

@@ -12,17 +12,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import ROOT_INODE
 from dfs.messages.metadata import Answer, Numbered
-from dfs.namespace import shard_inodes
-from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
-from dfs.namespace.rows import Rows
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace import shard_inodes
+from dfs.rules.namespace.records import NUMBER_END, encode_blob, key, new_root
+from dfs.rules.namespace.rows import Rows
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
-from master.state import records, shards
+from master.state import records
 from master.state.level import level_of
 from master.state.records import Counters, Orphan, SessionRecord
+from master.state.volumes import shards
 
 # Has an operation performed, and returns its answer. It must change nothing else of the state (C7).
 Observer = Callable[["Transaction", Callable[[Numbered], Answer], Numbered], Answer]

@@ -1,7 +1,7 @@
 """Counts the bytes that only the trash and snapshots hold, by volume.
 
 A chunk counts once, and only if no file with a name refers to it. It counts for the same claimant
-as in the division of the disks (`_disks.claims`). Blocks that an overlay borrows count for their
+as in the division of the disks (`disks.claims`). Blocks that an overlay borrows count for their
 base, unless the present file still uses them. Removed files that are in no trash, and removed
 snapshots, count as waiting until they are freed. A volume's limit includes that, since no quota
 covers it either.
@@ -21,16 +21,18 @@ from typing import NamedTuple
 
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, Extent, key_number, range_of
-from dfs.namespace.tables import CONTENTS, EXTENTS
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import NUMBER_END, Extent, key_number, range_of
+from dfs.rules.namespace.tables import CONTENTS, EXTENTS
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import _occasions, credentials, past, snapshots, volumes
-from master.state.chunkmap import find_chunk
+from master.state import snapshots
+from master.state.chunks.chunkmap import find_chunk
+from master.state.snapshots import occasions, past
+from master.state.volumes import credentials, volume_rows
 from master.tables import ORPHANS, SETTINGS
-from master.usage._disks.claims import claimant_of, claimant_of_past
-from master.usage._disks.kinds import CLAIMANTS, Kind
+from master.usage.disks.claims import claimant_of, claimant_of_past
+from master.usage.disks.kinds import CLAIMANTS, Kind
 from master.usage.walking import walk
 
 FEW_EXTENTS = 8
@@ -105,7 +107,7 @@ class Retention:
         self._took_s = clock.monotonic() - began
         with_inner = defaultdict[int, Retained](Retained)
         for volume, retained in found.items():
-            for tag in volumes.tags_from(self._shared.tables, volume):
+            for tag in volume_rows.tags_from(self._shared.tables, volume):
                 with_inner[tag].add(retained)
         self._with_inner = with_inner
         return found
@@ -121,9 +123,9 @@ class _Count:
         # Of chunks with further references: how many were seen, and the first claimant of those.
         self._references: dict[int, tuple[int, _Claimant]] = {}
         self._large: list[tuple[int, _Claimant]] = []  # files that need a walk of their own
-        self._nearest = cache(partial(volumes.nearest, shared.tables))
+        self._nearest = cache(partial(volume_rows.nearest, shared.tables))
         thinned = [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
-        protected = _occasions.protected(self._tables, shared.retention_ns())
+        protected = occasions.protected(self._tables, shared.retention_ns())
         every = sorted(snapshots.up_to(self._tables)) if thinned else []
         self._lasting = [s for s in every if s.every_s not in thinned or s.number in protected]
         self._has_thinnable = len(self._lasting) < len(every)
@@ -140,7 +142,7 @@ class _Count:
         inode = find_inode(self._tables, key_number(at) % NUMBER_END)
         if inode is None:
             return
-        volume = self._nearest(volumes.tag_of(self._tables, inode.number))
+        volume = self._nearest(volume_rows.tag_of(self._tables, inode.number))
         kind = claimant_of(self._tables, inode.number)
         claimant = _Claimant(CLAIMANTS.index(kind), volume)
         self._found[volume].trash_files += kind is Kind.TRASH
@@ -174,7 +176,7 @@ class _Count:
 
     def _claimant_of_past(self, old: past.Old) -> _Claimant:
         then = past.AsOf(self._tables, old.number)
-        tags = volumes.tags_from(then, volumes.tag_of(then, key_number(old.row_key)))
+        tags = volume_rows.tags_from(then, volume_rows.tag_of(then, key_number(old.row_key)))
         volume = next((tag for tag in tags if self._nearest(tag) == tag), 0)
         return _Claimant(CLAIMANTS.index(claimant_of_past(self._tables, old)), volume)
 

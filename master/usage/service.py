@@ -20,18 +20,21 @@ from dfs.messages.usage import (
     UsageGroup,
     UsageProgress,
 )
-from dfs.namespace.records import Inode, key_number
-from dfs.namespace.tables import INODES
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.records import Inode, key_number
+from dfs.rules.namespace.tables import INODES
 from master.chunks.servers import Chunkservers
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
-from master.packs._tiering.census import Census
+from master.packs.tiering.census import Census
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import queries, space_samples, storage_classes, volumes
+from master.state import queries
+from master.state.chunks import space_samples
+from master.state.packs import storage_classes
 from master.state.trash import DAY_NS
-from master.usage._disks.service import DiskCounter
+from master.state.volumes import volume_rows
+from master.usage.disks.service import DiskCounter
 from master.usage.retention import Retained, Retention
 from master.usage.walking import walk
 
@@ -117,7 +120,7 @@ class UsageService:
         began_ns = self._shared.raft.clock.now_ns()
         by_volume, by_owner, by_class, by_age = _Tally(), _Tally(), _Tally(), _Tally()
         by_group = _Tally()
-        volume_of = cache(partial(volumes.nearest, self._tables))
+        volume_of = cache(partial(volume_rows.nearest, self._tables))
         known = storage_classes.by_number(self._tables)
         tiers = Census(self._tables, known, self._shared.retention_ns())
 

@@ -31,8 +31,8 @@ FILE = "clock"
 LOOK_S = 0.1
 # The pauses of these modules end early. Shorter ones than a second are part of a job's work.
 JOBS = (
-    "dfs.periodic",
-    "dfs.daemon._allocator",
+    "dfs.tasks.periodic",
+    "dfs.daemon.allocator",
     "dfs.daemon.garbage",
     "master.history.snapshots.service",
     "master.backup.dumps",
@@ -44,8 +44,8 @@ COUNTERS = ("chunkserver.packs.busy",)
 # These decide by the monotonic clock whether their work is due, and use it for nothing else.
 MONOTONIC_SCHEDULES = (
     "master.history.audit",
-    "chunkserver.disk._subdirectories",
-    "dfs.gateway.web.shared_file_replacement",
+    "chunkserver.disk.subdirectories",
+    "dfs.gateway.web.sharing.shared_file_replacement",
 )
 
 _NUMBER = struct.Struct("q")

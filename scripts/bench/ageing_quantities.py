@@ -19,9 +19,9 @@ from pathlib import Path
 from ageing_cluster import KIB, MIB, Cluster, total
 from directory import resident_mib
 
-from dfs.gateway.web import jobs
+from dfs.gateway.web.jobs import job_records
 from master.backup.format import Reader
-from master.state import space_samples
+from master.state.chunks import space_samples
 from master.tables import SETTINGS
 
 Sample = dict[str, float]  # the quantities, `DAY`, and `IS_WORKING`
@@ -48,7 +48,7 @@ ROLES = "master", "chunkserver", "mount", "s3", "web", "search"
 # number, for longer than four weeks of this work.
 BOUNDS: dict[str, float] = {
     f"{ROWS}: space sample": space_samples.SAMPLES_MAX,
-    f"{RECORDS}: jobs": jobs.KEPT + 2,  # with a new one, and their folder
+    f"{RECORDS}: jobs": job_records.KEPT + 2,  # with a new one, and their folder
     f"{ROWS}: deletions": 50,  # a queue, which a dump finds empty, or with a day's replicas in it
 }
 # After all has expired, these may be so far above their start.
@@ -61,7 +61,7 @@ LEFT_MAX: dict[str, float] = {
     f"{ROWS}: chunks": 0,
     f"{ROWS}: deletions": 0,
     f"{ROWS}: lost n": 0,
-    f"{ROWS}: inodes": jobs.KEPT + 50,  # the last jobs, and the gateways' other records
+    f"{ROWS}: inodes": job_records.KEPT + 50,  # the last jobs, and the gateways' other records
     # Idle gateways rewrite their samples and turns. Snapshots and the feed keep a week of that.
     f"{ROWS}: all": 2500,
 }

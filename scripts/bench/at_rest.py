@@ -40,11 +40,11 @@ from msgspec.structs import replace
 from table import markdown
 
 from dfs import config
-from dfs.chunk import segments
 from dfs.client import Client, classes, open_client
 from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
+from dfs.rules.chunk import segments
 from dfs.runtime.real import RealEnv
 
 MIB = 1 << 20

@@ -27,11 +27,11 @@ from pathlib import Path
 
 import trio
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.config import Rpc
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import ChunkChanged, WriteChunk
-from dfs.rpc import Endpoint, Identity, Pool
+from dfs.net.rpc import Endpoint, Identity, Pool
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime.real import RealEnv
 
 KEY = "a key for the benchmark only"

@@ -42,8 +42,8 @@ from damage_kinds import Kind
 from directory import local
 from namespace import connected
 
-from dfs.admin._alerts import of_all_shards, rewind_command
-from dfs.namespace._mass_changes import SUSPICIOUS_FILES
+from dfs.admin.alerts import of_all_shards, rewind_command
+from dfs.rules.damage.mass_changes import SUSPICIOUS_FILES
 
 DOCUMENTS, SIZES = 60, range(6000, 400_000)
 DELAY_MAX_S, QUIET_S, FALSE_ALERTS_MAX = 60.0, 30.0, 1

@@ -50,7 +50,6 @@ from dfs.admin import volumes
 from dfs.client import Client
 from dfs.client.shards.router import open_router
 from dfs.client.tree import Tree
-from dfs.drive.desktop.notifications import OFFERS_S
 from dfs.files.identities import IdentityFinder
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import Registry
@@ -59,8 +58,9 @@ from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Token
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
+from dfs.remote.drive.desktop.notifications import OFFERS_S
+from dfs.remote.sync_protocol import messages
 from dfs.runtime.real import RealEnv
-from dfs.sync import messages
 
 T = TypeVar("T")
 

@@ -38,7 +38,7 @@ import processes
 from directory import local
 from table import markdown, shown
 
-from dfs.drive.scanner import EVERYTHING_S
+from dfs.remote.drive.scanner import EVERYTHING_S
 
 LARGE_BYTES, CHANGES, PATIENCE_S, IDLE_S = 200 * 10**6, 5, 300.0, 30.0
 CHANGE, FROM_MOUNT = "a small change, s", "… from a mount, s"

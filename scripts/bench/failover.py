@@ -25,10 +25,10 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 import trio
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.config import ChunkserverLimits, MasterLimits
 from dfs.messages.cluster import DiskReport, FetchReplica
-from dfs.namespace.records import key
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace.records import key
 from dfs.runtime.current import current_env
 from master.state import records
 from master.tables import CHUNKS, REPLICA_SETS

@@ -15,12 +15,12 @@ from collections.abc import Callable
 
 from prometheus_client import CollectorRegistry, Histogram, generate_latest
 
+from dfs.daemon.metrics.instruments import TimingsByName
+from dfs.daemon.metrics.rpc import Rpc
 from dfs.errors import Code
 from dfs.messages.metadata import StatFs
-from dfs.metrics.instruments import TimingsByName
-from dfs.metrics.rpc import Rpc
-from dfs.rpc.codec import Message
-from dfs.rpc.meter import Meter
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.meter import Meter
 from dfs.runtime.real import RealEnv
 
 

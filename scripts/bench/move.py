@@ -30,8 +30,8 @@ from dfs.cli.target import CommandSession, Target
 from dfs.client import open_client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory
-from dfs.moves import steps
-from dfs.moves.copying import Progress
+from dfs.volume_moves import steps
+from dfs.volume_moves.copying import Progress
 
 FILES_PER_DIRECTORY, FILE_BYTES = 100, 4096
 

@@ -26,8 +26,8 @@ import trio
 from directory import local
 from namespace import connected
 
-from dfs._rewind.batches import in_parallel
 from dfs.client import Client, snapshots
+from dfs.files.rewind.batches import in_parallel
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.names import GetNames

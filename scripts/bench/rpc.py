@@ -24,7 +24,7 @@ from dfs.config import Rpc
 from dfs.messages.chunks import ChunkData, ReadChunk, WriteChunk
 from dfs.messages.common import Attributes, Done
 from dfs.messages.metadata import GetChunks, OpenInode
-from dfs.rpc import Connection, Endpoint, Handler, Identity, Reply, Request, connect, serve
+from dfs.net.rpc import Connection, Endpoint, Handler, Identity, Reply, Request, connect, serve
 from dfs.runtime.real import RealEnv
 
 KEY = b"key of a benchmark, not a secret"

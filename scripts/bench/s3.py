@@ -30,7 +30,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from dfs.gateway.s3.auth import sigv4
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 BUCKET = "bench"
 SMALL_BYTES = 4096

@@ -25,11 +25,11 @@ from typing import Any, cast
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.messages.cluster import GetClusterStatus, Heartbeat, ReplicaReport, ReportReplicas
-from dfs.namespace.records import key
-from dfs.rpc import Request
-from dfs.rpc.codec import Message
+from dfs.net.rpc import Request
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace.records import key
 from master.state import records
 from master.tables import CHUNKS, REPLICA_SETS, SERVERS
 from tests.master.chunks.fake_servers import FakeCluster

@@ -44,7 +44,7 @@ from dfs.client.shards.router import open_router
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime.real import RealEnv
 
 VOLUMES = 8

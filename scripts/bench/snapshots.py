@@ -24,13 +24,14 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import MakeDirectory, SetAttributes
-from dfs.namespace import queries, records
-from dfs.namespace.records import key, key2
-from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, Readable
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import queries, records
+from dfs.rules.namespace.records import key, key2
+from dfs.rules.namespace.tables import DENTRIES, DIRINDEX, INODES, Readable
 from dfs.runtime import WriteBatch
 from dfs.runtime.real import RealEnv
-from master.state import StateMachine, commands, past, snapshots
+from master.state import StateMachine, commands, snapshots
+from master.state.snapshots import past
 from master.store import Store
 
 PER_DIRECTORY, PER_ENTRY, SESSION = 1000, 100, 1

@@ -37,10 +37,10 @@ from msgspec.structs import replace
 
 from dfs.admin.formatting import human_bytes, table
 from dfs.messages.classes import AUTO_IDLE_S, UNLIMITED, Returns, StorageClass
-from master.packs._tiering import learning, returning
-from master.packs._tiering.heat import after_use
-from master.state._tiering_records import Demand, Heat
-from master.state.idleness import DAY_S, due_after_s, grain_s
+from master.packs.tiering import learning, returning
+from master.packs.tiering.heat import after_use
+from master.state.packs.idleness import DAY_S, due_after_s, grain_s
+from master.state.packs.tiering_records import Demand, Heat
 
 FREE = Returns(budget_bytes=UNLIMITED, has_guard=False)
 VOLUME = 0

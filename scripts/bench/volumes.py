@@ -29,8 +29,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs.local.state import PORTS
-from fuse import mountpoints
-from fuse.mountpoints import SYNC_NAME
+from fuse.lifecycle import mountpoints
+from fuse.lifecycle.mountpoints import SYNC_NAME
 
 USER = 1000
 OWNER = f"{USER}:{USER}"

@@ -18,10 +18,10 @@ from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename, SetAttributes, SetXattr
 from dfs.messages.trash import ShowLost
-from dfs.namespace import acls, snapshot_inodes
-from dfs.namespace.acls import AclEntry
-from dfs.namespace.permissions import EXECUTE, READ
-from fuse.past import Past as MountedPast
+from dfs.rules.namespace import acls, snapshot_inodes
+from dfs.rules.namespace.acls import AclEntry
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from fuse.handlers.past import Past as MountedPast
 from tests.access import steps
 from tests.access.model import ANN
 from tests.access.past_model import OTHERS, Content, Node, Past

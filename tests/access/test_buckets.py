@@ -10,10 +10,10 @@ import pytest
 
 from dfs.admin.quota_trees import quota_of, set_quota
 from dfs.client import snapshots
-from dfs.gateway.people._access.questions import Action
-from dfs.gateway.s3.store._access_settings import STRICT
-from dfs.gateway.s3.store._upkeep import Upkeep
-from dfs.gateway.web._access import Access
+from dfs.gateway.identity.access.questions import Action
+from dfs.gateway.s3.store.access_settings import STRICT
+from dfs.gateway.s3.store.upkeep import Upkeep
+from dfs.gateway.web.access import Access
 from dfs.gateway.web.admin.frame import Root
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT

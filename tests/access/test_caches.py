@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dfs.client import erasure, snapshots
-from dfs.gateway.common._cache_limit import CacheLimits
-from dfs.http._caching import shared_lifetime_s
+from dfs.gateway.common.cache_limit import CacheLimits
 from dfs.messages.erasure import PlanErasure
+from dfs.net.http.caching import shared_lifetime_s
 from tests.access.rig import simulated
 from tests.gateway.web.site import ANN
 

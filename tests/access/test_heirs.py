@@ -10,7 +10,7 @@ from dfs.client import past, snapshots
 from dfs.client.trash import TrashCan
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, SetAttributes
-from dfs.namespace.records import key
+from dfs.rules.namespace.records import key
 from master.leases.dry_run import Scratch
 from master.state.erasure.commands import DropTraces
 from master.state.erasure.present import drop_traces

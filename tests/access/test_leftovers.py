@@ -11,7 +11,7 @@ from dfs.client import erasure
 from dfs.client.disk_cache import updater
 from dfs.client.trash import TrashCan
 from dfs.gateway.common.encrypted_folders import MARK
-from dfs.gateway.people import handover
+from dfs.gateway.identity import handover
 from dfs.gateway.web.admin.frame import Root
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure

@@ -7,17 +7,17 @@ from random import Random
 import pytest
 
 from dfs.client import past
-from dfs.gateway.common import _tag_readers, rights
+from dfs.gateway.common import rights, tag_readers
 from dfs.gateway.s3.api import routing
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.mount_access import READ, Admitted
-from dfs.gateway.s3.store import _object_grants
+from dfs.gateway.s3.store import object_grants
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.web.call import API
 from dfs.gateway.web.routes import ROUTES
-from fuse.past import Past
-from master.history import _private, trash
-from master.history._private import Sight
+from fuse.handlers.past import Past
+from master.history import private, trash
+from master.history.private import Sight
 from master.state.snapshots import view
 from master.state.trash import fates, heirs, openings
 from tests.access import routes
@@ -105,20 +105,20 @@ async def as_then(_client, _caller, then):
 
 
 MUTANTS = {
-    "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
+    "s3-acl": ("s3", object_grants, "acl_of", lambda found, _: found.record.acl),
     "s3-path": ("s3", Call, "must_reach_bucket", nothing),
     "mount": ("mount", Buckets, "admitted", admitting_readers),
     "browser": ("browser", rights, "may", lambda *_: True),
     "webdav": ("webdav", rights, "may", lambda *_: True),
-    "search": ("search", _tag_readers, "among", all_callers),
+    "search": ("search", tag_readers, "among", all_callers),
     "trash": ("trash", Sight, "includes", lambda *_: True),
     "versions": ("versions", Sight, "includes", lambda *_: True),
     "snapshots": ("snapshots", view._Snapshot, "_is_private", lambda *_: False),
     "past-mount": ("past mount", Past, "must_permit", nothing),
     "past-library": ("past library", past, "as_now", as_then),
-    "past-commands": ("past commands", _private.Line, "_steps_at", lambda *_: []),
+    "past-commands": ("past commands", private.Line, "_steps_at", lambda *_: []),
     "past-purged": ("past library", fates, "note_freed", lambda *_: None),
-    "past-moved": ("past library", _private.Line, "_reaches", lambda *_: True),
+    "past-moved": ("past library", private.Line, "_reaches", lambda *_: True),
     "past-heirs": ("past library", heirs, "_tie", lambda *_: False),
     "past-trash": ("past trash", trash, "has_been_closed", lambda *_: False),
     "past-rest": ("past rest", openings, "barriers", lambda *_: []),

@@ -13,8 +13,8 @@ import pytest
 from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.s3.auth import sigv4
-from dfs.gateway.s3.auth._policy.parser import parse
 from dfs.gateway.s3.auth.keys import User
+from dfs.gateway.s3.auth.policy.parser import parse
 from dfs.gateway.s3.gateway import Gateway
 from dfs.messages.common import ROOT
 from tests.access.rig import simulated

@@ -8,7 +8,7 @@ import pytest
 
 from dfs.client import snapshots
 from dfs.files.s3_rules import ENCRYPTS
-from dfs.gateway.s3.store import _versioned
+from dfs.gateway.s3.store import versioned
 from dfs.library.backend import OpenFlags
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr
@@ -53,7 +53,7 @@ async def test_no_rename_of_a_directory_moves_a_version(rig, monkeypatch, made_b
         await rig.site.folder(ANN, "/s3/box/a/b")
     with monkeypatch.context() as patch:
         if made_by == "an earlier release":
-            patch.setattr(_versioned, "mark_path", AsyncMock())
+            patch.setattr(versioned, "mark_path", AsyncMock())
         id_ = (await rig.do("PUT", "/box/a/b/k", b"first")).headers["x-amz-version-id"]
     if made_by == "an earlier release":
         await rig.buckets.repair()

@@ -12,14 +12,14 @@ from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree, require
 from dfs.errors import Failure
-from dfs.gateway.people._access.questions import Action
+from dfs.gateway.identity.access.questions import Action
 from dfs.gateway.s3.api import routing
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.web._access import Access
+from dfs.gateway.web.access import Access
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, Rename, SetAttributes, Unlink
 from dfs.messages.trash import ShowLost
-from dfs.namespace.permissions import READ
+from dfs.rules.namespace.permissions import READ
 from tests.access import routes
 from tests.access.model import (
     ADDED,

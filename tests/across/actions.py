@@ -16,8 +16,8 @@ from posixpath import basename, dirname
 from urllib.parse import quote
 
 import dfs
-from dfs._rewind.nodes import Remainder
 from dfs.cli.exits import Exit
+from dfs.files.rewind.nodes import Remainder
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, OTHER_TEAM, SHARDS, TEAM
 from tests.across.ways import COPYING_WAYS, S3, WAYS, Dav, Device, Editor, Mount, Pages

@@ -21,7 +21,7 @@ import urllib3
 
 import dfs
 from dfs.fsspec import DfsFileSystem
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.drive.laptops import Laptop, QuickLaptop
 from tests.waiting import until
 

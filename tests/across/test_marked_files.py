@@ -12,7 +12,7 @@ import sys
 import pytest
 
 import dfs
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
+from dfs.rules.levels import ENCRYPTED_REPLICAS
 from tests.across.office import BUCKET, ENCRYPTED, TEAM, Office
 from tests.across.ways import S3, Dav, Device, Editor, Fsspec, Mount, Pages
 from tests.local.driver import Local

@@ -18,8 +18,8 @@ from dfs.errors import ignoring
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.trash import ShowLost
+from dfs.rules.levels import CLOSED_PAST
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import CLOSED_PAST
 from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [

@@ -11,19 +11,19 @@ from random import Random
 import pytest
 import trio
 
-from dfs.admin.health import judge
-from dfs.audit import reading
-from dfs.audit.files import FOLDER, TrailFiles
-from dfs.audit.records import Record
+from dfs.admin.health.assessment import judge
 from dfs.client import Client
 from dfs.client.masters.direct_queries import ask_all
 from dfs.errors import Failure
+from dfs.files.audit import reading
+from dfs.files.audit.files import FOLDER, TrailFiles
+from dfs.files.audit.records import Record
 from dfs.files.user_files import Files
 from dfs.messages.audit import AuditSettings, GetAudit
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import MakeDirectory, MakeLink, RemoveDirectory, Rename, SetAttributes
 from master.history import audit as service
-from master.state import audit as queue
+from master.state.activity import audit as queue
 from tests.client.scene import Scene, play
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
 from tests.support.audit_trail import records, turn_on

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs.chunk import bodies, codes, item_sets, segments
-from dfs.chunk.recipes import Part, Recipe, Shape
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.packs import Body, PackedChunk, Trailer
+from dfs.rules.chunk import bodies, codes, item_sets, segments
+from dfs.rules.chunk.recipes import Part, Recipe, Shape
 
 KEY = bytes(range(32))
 

@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from dfs.chunk import segments
-from dfs.chunk._framing import Framer
 from dfs.errors import Code, Failure
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.framing import Framer
 
 KIB = 1 << 10
 TABLE_BYTES = 18  # of one frame

@@ -12,10 +12,9 @@ from pathlib import Path
 
 import trio
 
-from chunkserver._lanes.compiled import CompiledEngine
-from chunkserver.disk import _health
+from chunkserver.disk import health
+from chunkserver.lanes.compiled import CompiledEngine
 from chunkserver.server import ChunkServer
-from dfs.chunk.checksums import piece_checksums, verify
 from dfs.config import Chunkserver, ChunkserverLimits, Rpc
 from dfs.errors import Code, Failure
 from dfs.local.state import HOST
@@ -40,7 +39,8 @@ from dfs.messages.cluster import (
     TellEpochs,
 )
 from dfs.messages.common import Done
-from dfs.rpc import Connection, Endpoint, Handlers, Identity, Pool, Request, serve
+from dfs.net.rpc import Connection, Endpoint, Handlers, Identity, Pool, Request, serve
+from dfs.rules.chunk.checksums import piece_checksums, verify
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 from tests.local.ports import base_port
@@ -280,7 +280,7 @@ class Site:
 
         with Taps() as taps:
             if self.world is None:
-                taps.replace(_health, "STUCK_S", PATIENCE_S)
+                taps.replace(health, "STUCK_S", PATIENCE_S)
             self.start(bounded)
 
 

@@ -9,11 +9,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import RUNS_MAX, WriteChunk
 from dfs.messages.cluster import DeleteReplicas, SettleChunk
+from dfs.rules.chunk.checksums import piece_checksums
 from tests.chunkserver.cluster import Cluster, Site, cluster, real_site, simulated_site
 from tests.conftest import ExpectedLogs
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
+from dfs.rules.chunk.checksums import piece_checksums
 from tests.chunkserver.cluster import Cluster, Site, cluster, simulated_site
 from tests.conftest import ExpectedLogs
 

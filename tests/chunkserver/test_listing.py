@@ -9,13 +9,13 @@ from typing import cast
 import msgspec
 import trio
 
+from chunkserver.control.listing import Listing
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
-from chunkserver.listing import Listing
 from dfs.config import ChunkserverLimits
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ListReplicas, ReplicaPage, ReplicaState
-from dfs.rpc import Connection, Request
+from dfs.net.rpc import Connection, Request
 from dfs.runtime.real import RealEnv
 from tests.chunkserver.disk.stores import put, store_on
 from tests.conftest import ExpectedLogs

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from chunkserver.masters import RememberedMasters
+from chunkserver.control.masters import RememberedMasters
 from dfs.errors import Code, Failure
 from tests.conftest import ExpectedLogs
 from tests.simulation.world import World

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from chunkserver.advertised_address import own_address
+from chunkserver.control.advertised_address import own_address
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv

@@ -46,9 +46,9 @@ from dfs.messages.metadata import (
     RegisterOpens,
     SessionOpened,
 )
-from dfs.rpc import Endpoint, Handlers, Identity, Request, serve
+from dfs.net.rpc import Endpoint, Handlers, Identity, Request, serve
+from dfs.rules.levels import HIGHEST
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import HIGHEST
 
 DEAD_FOR_S = {3: 90.0, 4: 900.0}
 GIB = 1 << 30

@@ -17,8 +17,8 @@ from dfs.messages.cluster import (
     ServerRepair,
     ServerStatus,
 )
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import Release
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import Release
 
 M = TypeVar("M", bound=Message)
 

@@ -27,7 +27,7 @@ HEAVY = (
     "argon2",
     "jinja2",
     "dfs.client",
-    "dfs.rpc",
+    "dfs.net.rpc",
 )
 
 

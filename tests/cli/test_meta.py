@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dfs.runtime.real import RealEnv
-from master.backup import _changes
+from master.backup import changes as backup_changes
 from master.backup.dumps import reading
 from tests.cli.conftest import Dfs
 from tests.local.driver import Local
@@ -126,7 +126,7 @@ def test_a_dump_is_checked_and_loaded_with_the_changes_beside_it(
     with reading(RealEnv("test").disk, str(first)) as (reader, _):
         header = reader.header
     later = replace(header, applied=header.applied + 7)
-    changes = _changes.encoded(later, {}, since=header.applied, frame_bytes=4096)
+    changes = backup_changes.encoded(later, {}, since=header.applied, frame_bytes=4096)
     first.with_suffix(".000001-20240201T005959.456Z.changes").write_bytes(changes)
     assert dfs.json("meta", "check", first)["changes"]["applied"] == later.applied
     text = (cluster / "master-1.toml").read_text()

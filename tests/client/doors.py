@@ -17,8 +17,8 @@ import trio
 
 from dfs.errors import Failure
 from dfs.messages.metadata import Submit, SubmitDone
-from dfs.rpc import Handlers, Request
-from dfs.rpc.service import Handler, Service
+from dfs.net.rpc import Handlers, Request
+from dfs.net.rpc.service import Handler, Service
 from tests.simulation.taps import Taps
 
 CHANGES = (Submit, SubmitDone)

@@ -13,7 +13,7 @@ from dfs.client import Client, OpenFile, open_client
 from dfs.config import ClientLimits
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from dfs.namespace import queries
+from dfs.rules.namespace import queries
 from tests.client.doors import Doors
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.chunk import segments
 from dfs.client.chunks.batched_reads import read_chunks
 from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import READS_MAX, ChunkRanges, RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import Done
-from dfs.rpc import Reply
+from dfs.net.rpc import Reply
+from dfs.rules.chunk import segments
 from tests.client.scene import MIB, Scene, create, pattern, play
 
 DATA = pattern(20_000)

@@ -8,10 +8,10 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.packet import Grid, Packet
 from dfs.client.file.dirty import PIECE_OVERHEAD_BYTES, DirtyBuffer
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.rules.chunk.checksums import piece_checksums
 
 GRID = Grid(2 * BLOCK_BYTES)
 

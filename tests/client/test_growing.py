@@ -16,7 +16,7 @@ from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import WriteChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import AllocateChunks, CommitWrite, SetAttributes
-from dfs.namespace.extents import DROPS_AT_ONCE
+from dfs.rules.namespace.extents import DROPS_AT_ONCE
 from tests.client.doors import CHANGES
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs

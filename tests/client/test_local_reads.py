@@ -19,9 +19,9 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import FindReplica, LoadBlocks, ReadChunk
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
+from dfs.rules.levels import HIGHEST
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.disk import RealFile
-from dfs.upgrade.levels import HIGHEST
 from tests.client.doors import Doors
 from tests.client.loopback import LoopbackCluster
 from tests.client.scene import Scene, create, pattern, play

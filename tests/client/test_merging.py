@@ -13,11 +13,11 @@ from dfs.client.masters.merging import merged
 from dfs.messages.common import Credentials
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import SetAttributes, SetContents
-from dfs.namespace.attributes import set_attributes
-from dfs.namespace.flags import NO_ATIME, NO_DUMP
-from dfs.namespace.records import key, new_inode
-from dfs.namespace.rows import Rows
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace.attributes import set_attributes
+from dfs.rules.namespace.flags import NO_ATIME, NO_DUMP
+from dfs.rules.namespace.records import key, new_inode
+from dfs.rules.namespace.rows import Rows
+from dfs.rules.namespace.tables import INODES
 
 FILE = 7
 CALLERS = (Credentials(0, 0, ()), Credentials(0, 5, ()), Credentials(1000, 1000, ()))

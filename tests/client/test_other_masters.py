@@ -11,7 +11,7 @@ import trio
 from dfs.client import open_client
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.rpc import Endpoint, Identity, serve
+from dfs.net.rpc import Endpoint, Identity, serve
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster

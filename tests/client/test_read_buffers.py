@@ -12,7 +12,7 @@ from dfs.config import ClientLimits
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
-from dfs.rpc.buffers import BufferPool
+from dfs.net.rpc.buffers import BufferPool
 from tests.client.scene import MIB, Scene, create, play
 from tests.simulation.taps import Taps
 

@@ -17,7 +17,7 @@ from dfs.config import ClientLimits
 from dfs.errors import Failure, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota
-from dfs.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.flags import IMMUTABLE
 from tests.client.scene import MIB, Scene, create, pattern, play
 from tests.conftest import EVEN_BUGS, ExpectedLogs
 from tests.simulation.run_twin import offer

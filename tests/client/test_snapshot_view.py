@@ -18,7 +18,7 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Submit
 from dfs.messages.rows import GetRows, Rows, Wanted
 from dfs.messages.snapshots import RemoveSnapshot, SetAccess, Snapshot
-from dfs.namespace import snapshot_inodes
+from dfs.rules.namespace import snapshot_inodes
 from master.state import snapshots as catalog
 from tests.client.scene import MIB, Scene, create, pattern, play
 

@@ -11,7 +11,7 @@ from dfs.client.chunks.writer import ChunkWriter, _check_syncs, _Request
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.rpc.retry import Backoff
+from dfs.net.rpc.retry import Backoff
 from tests.simulation.world import World
 
 TIMEOUT_S = 2.6

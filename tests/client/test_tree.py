@@ -14,7 +14,7 @@ from dfs.client.tree import Tree, require
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import MakeDirectory, MakeSymlink
-from dfs.namespace.permissions import READ
+from dfs.rules.namespace.permissions import READ
 from tests.client.scene import Scene, create, play
 
 SOMEBODY = Credentials(1000, 1000)

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.write_batches import GATHER_S
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import SyncChunk, WriteChunk
 from dfs.messages.common import ROOT
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
+from dfs.rules.chunk.checksums import piece_checksums
 from tests.client.scene import Scene, play
 from tests.client.small_files import TAR_RECORD_BYTES, check, unpack
 from tests.conftest import ExpectedLogs

@@ -21,7 +21,7 @@ from pathlib import Path
 from time import monotonic
 
 from dfs.local.state import PORTS
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from tests.coherence import programs, scenes
 from tests.coherence.checker import Violation, violations
 from tests.coherence.history import Act, Call, History

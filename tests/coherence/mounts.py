@@ -21,7 +21,7 @@ from types import SimpleNamespace
 
 from dfs.daemon.mountinfo import mounted_at
 from dfs.local.state import HOST
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from tests.coherence.programs import Place
 from tests.csi.driver import Driver, pid_of
 from tests.waiting import until

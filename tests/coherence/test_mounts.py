@@ -19,8 +19,8 @@ from pathlib import Path
 
 import pytest
 
-from fuse._coherence.inodes import may_use_handles
-from fuse._coherence.limits import sees_all_threads
+from fuse.coherence.inodes import may_use_handles
+from fuse.coherence.limits import sees_all_threads
 from tests.coherence import ends, tables
 from tests.coherence.access import PAGE
 from tests.coherence.cluster import Cluster, Shape, running

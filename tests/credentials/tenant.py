@@ -15,7 +15,7 @@ from dfs.client import Client
 from dfs.config import Rpc
 from dfs.errors import Failure
 from dfs.messages.credentials import Credential
-from dfs.rpc import Connection, Endpoint, Identity, connect
+from dfs.net.rpc import Connection, Endpoint, Identity, connect
 from tests.conftest import EVEN_BUGS
 from tests.simulation.cluster import SimCluster
 from tests.simulation.taps import Taps

@@ -25,11 +25,11 @@ from dfs.messages.recovery import FindDump
 from dfs.messages.scrubbing import GetScrubStatus
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.mirror import process
-from dfs.rpc import Endpoint, auth, credential_proofs, handshake
-from dfs.rpc.admission import check_connections, limited_connections
-from dfs.upgrade.levels import OURS
+from dfs.net.rpc import Endpoint, auth, credential_proofs, handshake
+from dfs.net.rpc.admission import check_connections, limited_connections
+from dfs.rules.levels import OURS
 from master.credentials.admission import MasterAdmission
-from master.state import credentials
+from master.state.volumes import credentials
 from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.simulation.world.network import SimStream
 from tests.support.sim_credentials import limited_client, limited_config

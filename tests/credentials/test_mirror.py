@@ -3,7 +3,7 @@
 from dfs.messages.credentials import RevokeCredential, Role
 from dfs.messages.mirror import Promote
 from dfs.messages.volumes import SetVolume, VolumeStep
-from master.state import credentials, volumes
+from master.state.volumes import credentials, volume_rows
 from tests.mirror.sites import play
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_credentials import key_file, limited_client, make_credential, make_volume
@@ -27,9 +27,9 @@ def test_tenants_move_to_the_mirror_and_revoked_ones_stay_out(tmp_path, expected
             await write_file(client, b"file", DATA, sync=True)
         await s.b.follow()
         await s.until(lambda: active() == ["build", "lost", "stolen"], 30)
-        assert volumes.find(s.b.tables, volume).retained_max is None
+        assert volume_rows.find(s.b.tables, volume).retained_max is None
         await s.a.ask(SetVolume(volume, VolumeStep.BEGIN, 1 << 30))
-        await s.until(lambda: volumes.find(s.b.tables, volume).retained_max == 1 << 30, 30)
+        await s.until(lambda: volume_rows.find(s.b.tables, volume).retained_max == 1 << 30, 30)
         await s.b.ask(RevokeCredential("lost"))
         await s.a.ask(RevokeCredential("stolen"))
         await s.until(lambda: active() == ["build"], 30)

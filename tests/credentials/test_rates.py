@@ -11,7 +11,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.credentials import LimitCredential, RateLimits
 from dfs.messages.metadata import OpenSession, RegisterOpens, StatFs
 from dfs.messages.operations import MakeDirectory
-from dfs.upgrade.levels import OURS
+from dfs.rules.levels import OURS
 from tests.credentials.tenant import play, refusal, send
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_credentials import limited_client

@@ -2,14 +2,14 @@
 
 import pytest
 
-from chunkserver.admission import ChunkserverAdmission
+from chunkserver.access.admission import ChunkserverAdmission
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import ResumeCredential, RevokeCredential
 from dfs.messages.metadata import StatFs
 from master.credentials.service import CredentialService
-from master.state import credentials
-from master.state.credential_commands import suspend_all
+from master.state.volumes import credentials
+from master.state.volumes.credential_commands import suspend_all
 from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.support import sim_recovery
 from tests.support.scenarios import content, read_file, simulate, write_file

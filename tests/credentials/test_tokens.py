@@ -3,10 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from chunkserver.admission import ChunkserverAdmission
-from chunkserver.token_checks import TokenChecker
-from dfs.chunk import tokens
-from dfs.chunk.checksums import piece_checksums
+from chunkserver.access.admission import ChunkserverAdmission
+from chunkserver.access.token_checks import TokenChecker
 from dfs.messages.batched_reads import ChunksUsed, ReadChunks
 from dfs.messages.chunks import (
     CheckBlocks,
@@ -25,8 +23,10 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import GetChunks
 from dfs.messages.new_chunks import CreateChunks, FirstData
 from dfs.messages.operations import AllocateChunks, CloneChunks, CommitWrite, SetAttributes
+from dfs.rules.chunk import tokens
+from dfs.rules.chunk.checksums import piece_checksums
 from master.clients.clones import CloneSealer
-from master.state import chunks
+from master.state.chunks import file_chunks
 from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_credentials import limited_client
@@ -183,7 +183,7 @@ def test_an_old_token_cannot_change_a_clone(tmp_path):
     play(tmp_path, scenario)
 
 
-@fails_with((chunks._note_written, "chunk and chunk.shared", "False"))
+@fails_with((file_chunks._note_written, "chunk and chunk.shared", "False"))
 def test_an_old_token_cannot_fill_the_holes_of_a_clone(tmp_path):
     async def scenario(t):
         inode = await write_file(t.client, b"sparse", b"")

@@ -12,7 +12,7 @@ import pytest
 import urllib3
 
 import dfs
-from dfs.crypt import keyring, keys
+from dfs.remote.crypt import keyring, keys
 from tests.across.office import TEAM, Office, Person
 from tests.drive.colleagues import SmallOffice
 from tests.drive.laptops import QuickLaptop

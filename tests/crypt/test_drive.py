@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from dfs.drive.desktop.alerts import Alerts
-from dfs.drive.real import settings
-from dfs.drive.real.process import last_status
-from dfs.drive.real.settings import Own
 from dfs.errors import Failure
+from dfs.remote.drive.desktop.alerts import Alerts
+from dfs.remote.drive.real import settings
+from dfs.remote.drive.real.process import last_status
+from dfs.remote.drive.real.settings import Own
 from tests.across.office import TEAM
 from tests.drive.colleagues import Folder
 from tests.drive.laptops import files_below

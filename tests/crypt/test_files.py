@@ -13,9 +13,9 @@ import fsspec
 import pytest
 
 import dfs
-from dfs.crypt import keyring
-from dfs.crypt.contents import stored_size
-from dfs.crypt.marks import MARK, MARK_VALUE
+from dfs.remote.crypt import keyring
+from dfs.remote.crypt.contents import stored_size
+from dfs.remote.crypt.marks import MARK, MARK_VALUE
 from tests.across.office import TEAM
 from tests.drive.laptops import files_below
 from tests.library.conftest import get, put

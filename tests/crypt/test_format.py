@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs.crypt import contents, keys
-from dfs.crypt.contents import HEADER_BYTES, STORED_BLOCK_BYTES, Decryptor, Encryptor
-from dfs.crypt.eme import Eme
-from dfs.crypt.keys import Key
 from dfs.errors import Failure
-from dfs.namespace.encrypted_names import looks_encrypted
+from dfs.remote.crypt import contents, keys
+from dfs.remote.crypt.contents import HEADER_BYTES, STORED_BLOCK_BYTES, Decryptor, Encryptor
+from dfs.remote.crypt.eme import Eme
+from dfs.remote.crypt.keys import Key
+from dfs.rules.namespace.encrypted_names import looks_encrypted
 
 KEY, RANDOM = Key(bytes(range(32))), Random(0).randbytes
 SIZES = st.sampled_from([0, 1, 4095, 4096, 4097, 8192]) | st.integers(0, 20_000)

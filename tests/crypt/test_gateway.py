@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import MARK, MARK_VALUE
 from dfs.errors import Failure
 from dfs.gateway.search.embedded import Embedded
 from dfs.layout import ROOT_INODE
@@ -19,12 +17,14 @@ from dfs.messages.operations import (
     SetAttributes,
     SetXattr,
 )
-from dfs.namespace.flags import NO_DUMP
-from dfs.namespace.queries import find_inode
-from dfs.upgrade.levels import PLAIN_NAMES
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import MARK, MARK_VALUE
+from dfs.rules.levels import PLAIN_NAMES
+from dfs.rules.namespace.flags import NO_DUMP
+from dfs.rules.namespace.queries import find_inode
 from master import upgrade
-from master.state import odd_names
 from master.state.commands import RaiseLevel
+from master.state.files import odd_names
 from tests.gateway.web.site import ANN, Site, on_site
 from tests.master.state.machine_driver import Driver
 from tests.support.searching import rest, searching

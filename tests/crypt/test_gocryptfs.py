@@ -17,7 +17,7 @@ import pytest
 
 import dfs
 from dfs.cli.crypt import mounting
-from dfs.crypt import keyring
+from dfs.remote.crypt import keyring
 from dfs.runtime.real.network import RealStream
 from dfs.runtime.real.tls import CompiledTlsStream
 from tests.across.office import TEAM

@@ -10,7 +10,7 @@ import shutil
 import pytest
 
 import dfs
-from dfs.crypt import keys
+from dfs.remote.crypt import keys
 from tests.across.office import TEAM
 
 pytestmark = pytest.mark.mount

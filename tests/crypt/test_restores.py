@@ -8,13 +8,13 @@ import pytest
 
 from dfs.cli.files.restore import _hint_for, _reason
 from dfs.client.restore import Restore
-from dfs.crypt.contents import stored_size
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import MARK
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, SetAttributes, SetXattr, Unlink
-from master.history import _restore_names, restore_steps
+from dfs.remote.crypt.contents import stored_size
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import MARK
+from master.history import restore_names, restore_steps
 from tests.gateway.web.site import ANN, on_site
 
 NAMES = Key(bytes(32)).names
@@ -62,7 +62,7 @@ def test_a_stale_journal_stays_in_the_trash(tmp_path, monkeypatch, has_key, page
 def test_without_the_key_no_old_log_rolls_a_database_back(tmp_path, monkeypatch, case):
     sizes = {b"db": 8192, b"db-wal": 32 + 4120, b"db-journal": 512 + 4104, b"letter": 1001}
     if case == "crowded":
-        monkeypatch.setattr(_restore_names, "NEIGHBOURS_MAX", 2)
+        monkeypatch.setattr(restore_names, "NEIGHBOURS_MAX", 2)
 
     async def work(site):
         client, clock, inodes = site.mount, site.scene.clock, {}

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from dfs.drive.encrypted_api import EncryptedApi
+from dfs.remote.drive.encrypted_api import EncryptedApi
 from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
 from tests.drive.encrypted_run import EncryptedRun, EncryptedSharedRun

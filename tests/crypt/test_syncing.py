@@ -12,18 +12,18 @@ from random import Random
 
 import pytest
 
-from dfs.crypt import names
-from dfs.crypt.contents import stored_size
-from dfs.crypt.marks import DOES_NOT_DECRYPT, FOREIGN_NAME, MARK, MARK_VALUE, TOO_LONG
-from dfs.drive import api, encrypted_api, encrypted_transfers, engine, planner, scanner
-from dfs.drive.encrypted_api import EncryptedApi
-from dfs.drive.encrypted_transfers import EncryptedTransfers
-from dfs.drive.names import ENCRYPTED_MARK
 from dfs.gateway.web import call
 from dfs.gateway.web.sync import following
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr, Rename, SetAttributes, SetXattr
-from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES
+from dfs.remote.crypt import names
+from dfs.remote.crypt.contents import stored_size
+from dfs.remote.crypt.marks import DOES_NOT_DECRYPT, FOREIGN_NAME, MARK, MARK_VALUE, TOO_LONG
+from dfs.remote.drive import api, encrypted_api, encrypted_transfers, engine, planner, scanner
+from dfs.remote.drive.encrypted_api import EncryptedApi
+from dfs.remote.drive.encrypted_transfers import EncryptedTransfers
+from dfs.remote.drive.names import ENCRYPTED_MARK
+from dfs.remote.sync_protocol.messages import DATA_MAX_BYTES, SMALL_BYTES
 from tests.drive.devices import Drives, in_turn, plain, reasons, two_devices, with_drives
 from tests.drive.encrypted_run import must_not_leak
 from tests.gateway.web.site import ANN

@@ -18,9 +18,9 @@ import grpc
 import pytest
 
 from dfs.daemon.mountinfo import mount_table
-from fuse import mountpoints
 from fuse.csi import messages as m
 from fuse.csi import protobuf
+from fuse.lifecycle import mountpoints
 from tests.local.driver import Local
 from tests.support import fork_server
 from tests.waiting import until

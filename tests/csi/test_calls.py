@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from fuse import mountpoints
 from fuse.csi import messages as m
+from fuse.lifecycle import mountpoints
 from tests.csi.driver import MIB, NEEDS, Driver, access, pid_of, refused
 
 pytestmark = NEEDS

@@ -11,8 +11,8 @@ import trio
 from dfs.client.replay.rescue import Rescue
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from dfs.namespace.records import Inode, key
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace.records import Inode, key
+from dfs.rules.namespace.tables import INODES
 from fuse.resuming import takeover
 from fuse.resuming.journal import Journal, JournaledFile, segments
 from fuse.resuming.state import Facts, Wanted

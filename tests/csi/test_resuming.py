@@ -19,7 +19,7 @@ from typing import BinaryIO
 
 import pytest
 
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from fuse.kernel import is_at_least
 from tests.csi.driver import MIB, NEEDS, Driver, pid_of
 from tests.support.syscalls import READ_BY_BOB, opened, refused

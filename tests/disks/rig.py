@@ -15,9 +15,9 @@ from typing import Any
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.format import DATA_OFFSET, HEADER_BYTES, TABLE_BYTES, TABLE_OFFSET
-from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES
 from dfs.local.layout import CHUNKSERVER, MASTER, Member
+from dfs.rules.chunk.checksums import checksum
 from tests.crash.cluster import Cluster
 from tests.support import fork_server
 

@@ -6,7 +6,7 @@ import itertools
 
 import msgspec
 
-from dfs.sync.messages import Stamp
+from dfs.remote.sync_protocol.messages import Stamp
 from tests.gateway.web.site import User
 
 NUMBERS = itertools.count(1)

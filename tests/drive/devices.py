@@ -14,17 +14,17 @@ from urllib.parse import quote
 import trio
 
 from dfs.client.tree import Tree
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import CONFIG_NAME, MARK, MARK_VALUE
-from dfs.drive.engine import Engine, Setup
-from dfs.drive.names import Rules
-from dfs.drive.status import Status
 from dfs.errors import Code, Failure
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.rest import errors
+from dfs.net.http.connection import Response
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import CONFIG_NAME, MARK, MARK_VALUE
+from dfs.remote.drive.engine import Engine, Setup
+from dfs.remote.drive.names import Rules
+from dfs.remote.drive.status import Status
+from dfs.remote.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.gateway.web.site import ANN, Site, User, on_site
 

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import CONFIG_NAME
-from dfs.namespace.encrypted_names import looks_encrypted
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import CONFIG_NAME
+from dfs.rules.namespace.encrypted_names import looks_encrypted
 from tests.drive.shared_run import SharedRun
 from tests.drive.simulate import Run
 from tests.drive.users import PADDING

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dfs.drive.seams import OWN, Directory, Name, Stat
+from dfs.remote.drive.seams import OWN, Directory, Name, Stat
 
 
 class Flavour(NamedTuple):

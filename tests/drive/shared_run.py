@@ -14,12 +14,12 @@ from itertools import count
 import msgspec
 import trio
 
-from dfs.drive.engine import ENDED
-from dfs.drive.names import SHARE_MARK, SHARED
-from dfs.drive.seams import OWN
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
-from dfs.sync import messages
+from dfs.remote.drive.engine import ENDED
+from dfs.remote.drive.names import SHARE_MARK, SHARED
+from dfs.remote.drive.seams import OWN
+from dfs.remote.sync_protocol import messages
 from tests.drive.devices import Device
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.drive.simulate import Run

@@ -31,11 +31,11 @@ from random import Random
 import msgspec
 import trio
 
-from dfs.drive import engine, local_steps, mass_removals, merging, tables, trash
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
-from dfs.sync import messages
+from dfs.remote.drive import engine, local_steps, mass_removals, merging, tables, trash
+from dfs.remote.sync_protocol import messages
 from tests.client.doors import Doors
 from tests.drive.devices import Device, Drives, MortalGateway, reasons, with_drives
 from tests.drive.fake_folder import FLAVOURS, Inode

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dfs.drive.desktop.alerts import OFFLINE_S, Alerts
-from dfs.drive.engine import HELD_CHANGE
-from dfs.drive.status import Status, Unsynced
+from dfs.remote.drive.desktop.alerts import OFFLINE_S, Alerts
+from dfs.remote.drive.engine import HELD_CHANGE
+from dfs.remote.drive.status import Status, Unsynced
 
 SYNCED, SYNCING = Status("synced"), Status("syncing")
 

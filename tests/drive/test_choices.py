@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from dfs.drive import copy_moves
-from dfs.drive.choices import SETTING, Followed
-from dfs.drive.names import Rules
-from dfs.drive.nodes import IGNORED
+from dfs.remote.drive import copy_moves
+from dfs.remote.drive.choices import SETTING, Followed
+from dfs.remote.drive.names import Rules
+from dfs.remote.drive.nodes import IGNORED
 from tests.drive.devices import in_turn, on_drives, reasons, two_devices, with_drives
 from tests.drive.histories import act
 from tests.support.web_files import as_volume

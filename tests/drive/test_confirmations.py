@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from dfs.drive.confirmations import ASK_EVERY_S
-from dfs.gateway.web import _confirmed_ids
-from dfs.sync.messages import Removals
+from dfs.gateway.web import confirmed_ids
+from dfs.remote.drive.confirmations import ASK_EVERY_S
+from dfs.remote.sync_protocol.messages import Removals
 from tests.drive.devices import decide, on_drives, two_devices
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.taps import Taps
@@ -66,7 +66,7 @@ async def test_confirmations_are_exact_expire_and_need_a_full_token(drives):
         assert await post(await drives.site.user(ANN, **limits), "confirm", 5) == 403
     assert await post(ann, "confirmed", *range(11)) == [2, 3, 4, 7, 9]
     with Taps() as taps:
-        taps.replace(_confirmed_ids, "KEPT_S", 1)
+        taps.replace(confirmed_ids, "KEPT_S", 1)
         await drives.clock.sleep(1)
         assert await post(ann, "confirmed", *range(11)) == []
 

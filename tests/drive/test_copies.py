@@ -5,7 +5,7 @@ from __future__ import annotations
 from dfs.client import classes
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
-from dfs.sync.messages import SMALL_BYTES
+from dfs.remote.sync_protocol.messages import SMALL_BYTES
 from tests.drive.devices import chmod, in_turn, on_drives, two_devices
 from tests.drive.histories import FILES, act, link, linked_paths, private_paths
 from tests.simulation.cluster import KEYS_DIR

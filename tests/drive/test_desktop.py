@@ -12,8 +12,8 @@ from jeepney import DBusAddress, message_bus, new_method_call
 from jeepney.io.blocking import open_dbus_connection
 from PIL import ImageGrab
 
-from dfs.drive.desktop import bus, tray
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.remote.drive.desktop import bus, tray
 from tests.drive.laptops import QuickLaptop
 from tests.waiting import until
 

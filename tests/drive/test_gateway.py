@@ -18,9 +18,18 @@ from dfs.gateway.web.sync import batches, stamps
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr
-from dfs.namespace import acls
-from dfs.sync import messages
-from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
+from dfs.remote.sync_protocol import messages
+from dfs.remote.sync_protocol.messages import (
+    Batch,
+    File,
+    MakeFolder,
+    Move,
+    Ranges,
+    Remove,
+    Save,
+    Stamp,
+)
+from dfs.rules.namespace import acls
 from tests.drive.calls import post, stamp
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.simulation.taps import Taps

@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from dfs.drive import mass_removals
+from dfs.remote.drive import mass_removals
 from tests.drive.devices import Device, Drives, in_turn, two_devices, with_drives
 from tests.drive.kills import kill_at_batch, shown
 

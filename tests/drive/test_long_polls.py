@@ -12,13 +12,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.drive import long_poll
-from dfs.drive.real.machine import Connection, Limit
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.sync import waits
-from dfs.sync import messages
-from dfs.sync.messages import Waited
+from dfs.remote.drive import long_poll
+from dfs.remote.drive.real.machine import Connection, Limit
+from dfs.remote.sync_protocol import messages
+from dfs.remote.sync_protocol.messages import Waited
 from tests.drive.calls import post, stamp
 from tests.drive.devices import Device, Drives, MortalGateway, chmod, on_drives, with_drives
 from tests.gateway.web.site import ANN, BOB, User

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 import trio
 
-from dfs.drive import mass_removals
-from dfs.drive.engine import HELD_CHANGE, Engine
+from dfs.remote.drive import mass_removals
+from dfs.remote.drive.engine import HELD_CHANGE, Engine
 from tests.drive.devices import decide, in_turn, on_drives, reasons, two_devices, with_drives
 from tests.simulation.taps import Taps
 from tests.support.sim_trash import until_kept

@@ -8,11 +8,11 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs.drive._team_modes import TeamModes
-from dfs.drive.engine import HELD
-from dfs.drive.mass_removals import FILES_MIN
-from dfs.drive.real.machine import Connection
 from dfs.errors import Code, Failure
+from dfs.remote.drive.engine import HELD
+from dfs.remote.drive.mass_removals import FILES_MIN
+from dfs.remote.drive.real.machine import Connection
+from dfs.remote.drive.team_modes import TeamModes
 from tests.across.office import TEAM, Person
 from tests.drive.colleagues import Folder
 from tests.waiting import until

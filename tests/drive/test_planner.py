@@ -13,9 +13,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from dfs.drive import planner, steps
-from dfs.drive.nodes import LOCAL, REMOTE, SIDES, TOP, Local, Pair, Remote, Synced
-from dfs.drive.state import State
+from dfs.remote.drive import planner, steps
+from dfs.remote.drive.nodes import LOCAL, REMOTE, SIDES, TOP, Local, Pair, Remote, Synced
+from dfs.remote.drive.state import State
 
 NAMES = b"a", b"b", b"c"
 ROUNDS_MAX = 200

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dfs.drive.real import memory, process, settings
-from dfs.drive.real.machine import Limit
-from dfs.drive.status import Status
+from dfs.remote.drive.real import memory, process, settings
+from dfs.remote.drive.real.machine import Limit
+from dfs.remote.drive.status import Status
 from tests.simulation.world import World
 
 

@@ -18,7 +18,7 @@ import boto3
 import pytest
 import trio
 
-from dfs.rest import RestClient
+from dfs.remote.rest import RestClient
 from tests.drive.laptops import Laptop, Link, files_below
 from tests.local.driver import Local
 from tests.waiting import pause, until

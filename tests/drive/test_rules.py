@@ -1,4 +1,4 @@
-"""Seeds of the simulator pass, and find mutants of the rules of `dfs.drive`.
+"""Seeds of the simulator pass, and find mutants of the rules of `dfs.remote.drive`.
 
 `test_syncing.py` and `test_gateway.py` have the mutants that need a scenario.
 """
@@ -11,8 +11,8 @@ from functools import partial
 
 import pytest
 
-from dfs.drive import mass_removals, reading, scanner, state
 from dfs.gateway.web.sync import batches, stamps
+from dfs.remote.drive import mass_removals, reading, scanner, state
 from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
 from tests.drive.shared_run import SharedRun

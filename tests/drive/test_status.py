@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from dfs.drive import scanner
-from dfs.drive.restless import KEEPS_CHANGING
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetQuota
+from dfs.remote.drive import scanner
+from dfs.remote.drive.restless import KEEPS_CHANGING
 from tests.drive.devices import chmod, in_turn, on_drives, plain, reasons, two_devices
 from tests.gateway.web.site import ANN
 

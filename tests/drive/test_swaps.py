@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.drive.mass_removals import FILES_MIN
-from dfs.drive.real.settings import Order, Own
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
+from dfs.remote.drive.mass_removals import FILES_MIN
+from dfs.remote.drive.real.settings import Order, Own
 from tests.drive.devices import reasons
 from tests.drive.virtual_laptop import with_laptop
 from tests.files.access_methods import stat as find

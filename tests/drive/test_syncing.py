@@ -8,15 +8,15 @@ from random import Random
 
 import pytest
 
-from dfs.drive import mass_removals, scanner, state, trash
-from dfs.drive.local_steps import LocalSteps
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, Rename, SetAttributes, Unlink
-from dfs.namespace.records import key
-from dfs.namespace.tables import DENTRIES
-from master.state import feed
+from dfs.remote.drive import mass_removals, scanner, state, trash
+from dfs.remote.drive.local_steps import LocalSteps
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import DENTRIES
+from master.state.activity import feed
 from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import (
     chmod,

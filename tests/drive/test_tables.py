@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from dfs.drive import tables
-from dfs.drive.nodes import Local
-from dfs.drive.state import SCHEMA
+from dfs.remote.drive import tables
+from dfs.remote.drive.nodes import Local
+from dfs.remote.drive.state import SCHEMA
 
 
 @pytest.mark.parametrize("seed", range(10))

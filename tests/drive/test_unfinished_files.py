@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.drive.names import REST_NS
+from dfs.remote.drive.names import REST_NS
 from tests.drive.devices import on_drives, reasons, two_devices
 
 

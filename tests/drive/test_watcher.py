@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.drive.real import inotify, watcher
+from dfs.remote.drive.real import inotify, watcher
 
 
 @pytest.fixture

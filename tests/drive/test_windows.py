@@ -49,8 +49,8 @@ main()
 """
 RENAME_WHILE_READ = """
 import os
-from dfs.drive.real.folder import RealFolder
-from dfs.drive.seams import Directory, Name
+from dfs.remote.drive.real.folder import RealFolder
+from dfs.remote.drive.seams import Directory, Name
 file = RealFolder("Drive").open(Name(Directory(b""), b"large"))
 os.rename("Drive/large", "Drive/renamed")
 """

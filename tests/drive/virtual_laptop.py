@@ -13,11 +13,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dfs.drive.real import memory, process, renames, settings, shares, watcher
-from dfs.drive.real.machine import Limit
-from dfs.drive.real.settings import FolderSettings, Own
-from dfs.drive.status import Status
 from dfs.gateway.accounts.team_folders import open_to_group
+from dfs.remote.drive.real import memory, process, renames, settings, shares, watcher
+from dfs.remote.drive.real.machine import Limit
+from dfs.remote.drive.real.settings import FolderSettings, Own
+from dfs.remote.drive.status import Status
 from tests.drive.devices import Drives, Link, with_drives
 from tests.files.access_methods import stat as find
 from tests.gateway.web.site import ANN, BOB, User

@@ -30,9 +30,9 @@ from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.identities import AssignIdentity
 from dfs.messages.operations import Keep, SetXattr
 from dfs.messages.trash import How
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, Inode, key_number
-from dfs.namespace.saves import GAP_NS
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Extent, Inode, key_number
+from dfs.rules.namespace.saves import GAP_NS
 from master.erasure.names import prefixed
 from master.raft import RaftNode
 from master.state import trash

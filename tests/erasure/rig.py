@@ -19,11 +19,19 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
-from dfs.namespace.records import Inode, decode_entry, decode_index, key, range_of
-from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, EXTENTS, INODES, SYMLINKS, XATTRS
+from dfs.rules.namespace.records import Inode, decode_entry, decode_index, key, range_of
+from dfs.rules.namespace.tables import (
+    CONTENTS,
+    DENTRIES,
+    DIRINDEX,
+    EXTENTS,
+    INODES,
+    SYMLINKS,
+    XATTRS,
+)
 from master.backup.format import MAGIC, Reader
 from master.state import snapshots as catalog
-from master.state.past import AsOf
+from master.state.snapshots.past import AsOf
 from tests.mirror import sites
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world.world import World

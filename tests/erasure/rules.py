@@ -20,15 +20,15 @@ from dfs.messages.identities import AssignIdentity, ExpectCopyMove
 from dfs.messages.names import GetNames
 from dfs.messages.operations import Keep, MakeDirectory, SetXattr
 from dfs.messages.search import SearchReport
-from dfs.namespace import flags
+from dfs.rules.namespace import flags
 from master.erasure import (
-    _saved_over,
     cleaning,
     copies,
     documents,
     history,
     own_files,
     removal,
+    saved_over,
     selection,
 )
 from master.leases.table import LeaseTable
@@ -522,15 +522,15 @@ MUTANTS: dict[str, tuple[Callable[..., object], Plant]] = {
     ),
     "take_the_versions_of_a_kept_backup": (
         x1_a_backup_that_somebody_has_kept_stays_with_its_versions,
-        _edit(_saved_over._is_step_of_save, "all(one.lost for", "any(one.lost for"),
+        _edit(saved_over._is_step_of_save, "all(one.lost for", "any(one.lost for"),
     ),
     "take_a_backup_that_was_removed_much_later": (
         x1_a_backup_that_somebody_has_kept_stays_with_its_versions,
-        _edit(_saved_over._got_new_file, "-saves.NEW_NS <= ", ""),
+        _edit(saved_over._got_new_file, "-saves.NEW_NS <= ", ""),
     ),
     "hide_the_backups_of_saves": (
         x10_a_version_that_only_has_a_backups_name_is_reported,
-        _edit(_saved_over._is_removed_file, "S_ISREG", "S_ISDIR"),
+        _edit(saved_over._is_removed_file, "S_ISREG", "S_ISDIR"),
     ),
     "ignore_other_links": (
         x1_only_last_names_count,

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from dfs.chunk.segments import zstd
 from dfs.errors import Failure
+from dfs.rules.chunk.segments import zstd
 from master.backup.format import Reader
 
 GZIP, ZSTD = re.compile(b"\x1f\x8b\x08"), re.compile(rb"\x28\xb5\x2f\xfd")

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 import trio
 
-from dfs.admin.service_health import of_erasures
+from dfs.admin.health.service_health import of_erasures
 from dfs.client import erasure, snapshots
 from dfs.client.trash import TrashCan
 from dfs.errors import Failure
@@ -17,12 +17,14 @@ from dfs.messages.common import ROOT
 from dfs.messages.credentials import Role
 from dfs.messages.erasure import GetErasure, Outcome, Person, Place, PlanErasure, Reason
 from dfs.messages.operations import MakeSymlink, QuotaState, SetQuota, SetXattr
-from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.records import key
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import INODES
 from master.erasure import removal, selection, service
-from master.state import name_index, quota_use, trash
+from master.state import trash
 from master.state.erasure import records
+from master.state.files import name_index
+from master.state.quotas import quota_use
 from tests.erasure.rig import LARGE, Site, marked, play
 from tests.simulation.taps import Taps
 from tests.support import audit_trail, sim_bucket, sim_credentials

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfs.client.shards.erasures import erased_among
-from dfs.upgrade.levels import ERASED_INODES, HIGHEST
+from dfs.rules.levels import ERASED_INODES, HIGHEST
 from master import upgrade
 from master.state.erasure import records
 from tests.erasure.rig import Site, play

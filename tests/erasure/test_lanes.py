@@ -2,7 +2,7 @@
 
 import pytest
 
-from chunkserver._lanes.engine import Kind
+from chunkserver.lanes.engine import Kind
 from dfs.messages.common import ROOT
 from tests.erasure.rig import Site, marked, play
 from tests.simulation.faults.sick_reads import reader

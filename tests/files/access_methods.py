@@ -12,8 +12,8 @@ from dfs.client.tree import Tree
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
-from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
+from dfs.net.http.connection import Response
 from tests.gateway.s3.requests import signed
 from tests.gateway.web.site import ANN, Site
 

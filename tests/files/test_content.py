@@ -15,10 +15,10 @@ from dfs.cli.files.cat import cat
 from dfs.client import snapshots
 from dfs.errors import ChangedError
 from dfs.files.encrypted import EncryptedError
-from dfs.http.connection import Request, Response
 from dfs.library.cluster_side import ClusterSide, ClusterSource
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
+from dfs.net.http.connection import Request, Response
 from tests.files.access_methods import S3, command, session_of, stat, write
 from tests.gateway.web.site import ANN, Body, Site, on_site
 from tests.support.short_waits import advance_wall_time

@@ -12,20 +12,20 @@ import pytest
 from dfs.cli.files import mv
 from dfs.client import classes
 from dfs.client.tree import Tree
-from dfs.crypt.marks import MARK
 from dfs.errors import Failure
-from dfs.files._walk import Walk, bottom_up
+from dfs.files.walk import Walk, bottom_up
 from dfs.gateway.accounts.team_folders import open_to_group
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Key
-from dfs.gateway.search._tags import IGNORE
+from dfs.gateway.search.tags import IGNORE
 from dfs.library import cluster_history
 from dfs.library.cluster import ClusterBackend
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, MakeSymlink, SetAttributes, SetXattr
-from dfs.moves.copying import Progress, ShardCopier
-from dfs.namespace import acls
-from dfs.namespace.permissions import READ, may
+from dfs.remote.crypt.marks import MARK
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.permissions import READ, may
+from dfs.volume_moves.copying import Progress, ShardCopier
 from fuse.csi.copies import copy_tree
 from tests.drive.devices import reasons
 from tests.drive.virtual_laptop import with_laptop

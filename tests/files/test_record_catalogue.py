@@ -5,30 +5,30 @@ from importlib import import_module
 
 import pytest
 
-from dfs.files._records.catalogue import KINDS
-from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
+from dfs.files.records.catalogue import KINDS
+from dfs.files.records.schema import DOCUMENT_NAME, WHOLE
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.outbox import Letter
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.accounts.tokens import Token
-from dfs.gateway.people.providers import Identity
-from dfs.gateway.s3.auth._key_ring import Limits
+from dfs.gateway.identity.providers import Identity
+from dfs.gateway.s3.auth.key_ring import Limits
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.web.editing.log import Head
 from dfs.gateway.web.name_locks import Lock
-from dfs.gateway.web.staged_backups import Backup
+from dfs.gateway.web.sharing.staged_backups import Backup
 from tests.house import PACKAGES, ROOT
 
 # The modules that compute a folder's name, and the folders that can result.
 COMPUTED = {
-    "dfs.files._records.upkeep": (),
+    "dfs.files.records.upkeep": (),
     "dfs.files.documents": (),
     "dfs.gateway.accounts.shares": ("shares", "share-lists", "anchors", "anchor-lists"),
     "dfs.gateway.s3.store.uploads": ("buckets",),
     "dfs.gateway.web.editing.log": ("edit-logs",),
-    "dfs.gateway.web.jobs": ("jobs",),
+    "dfs.gateway.web.jobs.job_records": ("jobs",),
     "dfs.gateway.web.uploads": ("web-uploads", "web-uploaded"),
-    "dfs.moves.buckets": ("buckets",),
+    "dfs.volume_moves.buckets": ("buckets",),
 }
 TYPES = {
     "anchors": Share,
@@ -57,7 +57,7 @@ def folders_in(module: str, source: str):
 
 
 def test_every_folder_of_records_is_declared():
-    """A new one needs a `Kind` in dfs/files/_records/catalogue.py."""
+    """A new one needs a `Kind` in dfs/files/records/catalogue.py."""
     used = {"audit"}  # the leader writes it
     for path in (path for package in PACKAGES for path in (ROOT / package).rglob("*.py")):
         source = path.read_text()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import errno
 
 from dfs.client.restore import Restore
-from dfs.files import _removal
-from dfs.files._walk import Item, Walk
+from dfs.files import removal
 from dfs.files.user_files import Files
+from dfs.files.walk import Item, Walk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep
 from tests.files.access_methods import session_of, stat
@@ -15,7 +15,7 @@ from tests.gateway.web.site import ANN, BOB, on_site
 
 
 def test_what_can_be_removed_goes_in_batches_and_returns(tmp_path, monkeypatch):
-    monkeypatch.setattr(_removal, "DIRECTORIES_MAX", 2)
+    monkeypatch.setattr(removal, "DIRECTORIES_MAX", 2)
 
     async def work(site):
         session = session_of(site, ANN)
@@ -33,12 +33,12 @@ def test_what_can_be_removed_goes_in_batches_and_returns(tmp_path, monkeypatch):
             return [walk.path async for _ in walk]
 
         before = await paths()
-        await _removal.Removal(root, Keep.BY_AGE, fail=failures.append, at_once=4).run(top, b"t")
+        await removal.Removal(root, Keep.BY_AGE, fail=failures.append, at_once=4).run(top, b"t")
         await root.commit()
         assert (await Restore(session.client, ROOT).path(b"/ann/t")).names == len(before) + 1
         assert (await paths(), failures) == (before, [])
 
-        await _removal.Removal(files, Keep.BY_AGE, fail=failures.append, at_once=4).run(top, b"t")
+        await removal.Removal(files, Keep.BY_AGE, fail=failures.append, at_once=4).run(top, b"t")
         assert await paths() == [b"closed", b"closed/file"]
         assert [one.errno for one in failures] == [errno.EACCES, errno.ENOTEMPTY, errno.ENOTEMPTY]
         assert failures[0].message.startswith("t/closed: ")

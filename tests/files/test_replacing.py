@@ -15,10 +15,10 @@ from dfs.gateway.web.gateway import Gateway
 from dfs.library.cluster_side import ClusterSide
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr, Unlink
-from dfs.namespace import acls
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import range_of
-from dfs.namespace.tables import DENTRIES
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import range_of
+from dfs.rules.namespace.tables import DENTRIES
 from dfs.runtime import Env
 from master.state import trash
 from tests.conftest import ExpectedLogs

@@ -34,7 +34,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.disk import RealFile
-from fuse.mounting import Mounting, MountOptions, run
+from fuse.lifecycle.mounting import Mounting, MountOptions, run
 from master.state import queries
 from tests.client.doors import Doors
 from tests.client.loopback import LoopbackCluster

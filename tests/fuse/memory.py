@@ -36,8 +36,8 @@ from dfs.messages.operations import (
     Operation,
     SetAttributes,
 )
-from dfs.namespace import queries as namespace
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import queries as namespace
 from dfs.runtime import Buffer, Clock
 from master.state import StateMachine, queries
 from master.state.commands import (

@@ -9,7 +9,7 @@ import trio
 
 from dfs.errors import os_failure
 from dfs.messages.locks import ENDLESS, Lock, LockKind
-from dfs.namespace.locks import Locks, first_conflict, with_lock, without
+from dfs.rules.namespace.locks import Locks, first_conflict, with_lock, without
 from dfs.runtime.broadcast import Broadcast
 
 

@@ -16,7 +16,7 @@ from dfs.daemon.process import log_to_stderr, run_process
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
-from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
+from fuse.lifecycle.mounting import Mounting, MountOptions, prepare_mountpoint
 from tests.fuse.memory import MemoryClient
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from dfs.errors import Failure
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 
 END_TIMEOUT_S = 60.0
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dfs.errors import Failure
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from tests.local.ports import base_port
 
 pytestmark = pytest.mark.mount

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from dfs.namespace import acls
-from dfs.namespace.acls import AclEntry
-from fuse import processes
-from fuse.processes import Identity, identity_of, watch
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.acls import AclEntry
+from fuse.callers import processes
+from fuse.callers.processes import Identity, identity_of, watch
 from tests.fuse.processes import MountProcess, is_mounted, mount_process
 
 pytestmark = [
@@ -156,7 +156,7 @@ def test_umount_ends_the_mount_and_waits_for_no_other_process(contained: MountPr
 def sleeper() -> Iterator[subprocess.Popen[str]]:
     """A process in a pid namespace of its own, which tells who it is."""
     script = (
-        "import json, sys; from fuse.processes import own_identity\n"
+        "import json, sys; from fuse.callers.processes import own_identity\n"
         "print(json.dumps(own_identity().as_dict()), flush=True); sys.stdin.read()"
     )
     with subprocess.Popen(

@@ -6,8 +6,8 @@ import pytest
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
-from fuse._contested import CONTESTED_MIN_S, CONTESTED_S, Contested
-from fuse.syscall_restarts import HELD_S
+from fuse.coherence.contested import CONTESTED_MIN_S, CONTESTED_S, Contested
+from fuse.coherence.syscall_restarts import HELD_S
 from tests.support.kernel_cache import DIRECTORY, NAME, play, told_of_a_file
 
 THREAD = 1 << 30  # no process has this number

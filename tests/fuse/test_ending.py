@@ -9,7 +9,7 @@ import pytest
 
 from dfs.config import Mount
 from dfs.messages.chunks import Clearing
-from fuse.kernel_cache import KernelCache
+from fuse.coherence.kernel_cache import KernelCache
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.kernel_cache import Kernel

@@ -11,7 +11,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
-from fuse.invalidation import InvalidateInode, InvalidateName, Invalidation
+from fuse.coherence.invalidation import InvalidateInode, InvalidateName, Invalidation
 from tests.conftest import ExpectedLogs
 
 

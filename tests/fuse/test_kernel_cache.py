@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from dfs.config import Mount
 from dfs.messages.rows import Changing
 from dfs.runtime import Env
-from fuse.kernel_cache import EXPIRED_MAX
+from fuse.coherence.kernel_cache import EXPIRED_MAX
 from tests.support.kernel_cache import DIRECTORY, NAME, Kernel, play, told_of_a_file
 
 

@@ -20,11 +20,11 @@ from dfs.errors import os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from dfs.messages.sizes import NewSize
-from fuse import mountpoints
-from fuse._coherence import leases
-from fuse._coherence.notices import DropPages
-from fuse._coherence.pages import Pages
-from fuse._coherence.ranges import ALL
+from fuse.coherence import leases
+from fuse.coherence.notices import DropPages
+from fuse.coherence.pages import Pages
+from fuse.coherence.ranges import ALL
+from fuse.lifecycle import mountpoints
 from tests.coherence.mounts import NOBODY, abort
 from tests.support.silent_mount import PATIENCE_S, Silence, mounted
 
@@ -404,7 +404,7 @@ class Held:
 
 REACHES = f"""
 import ctypes, mmap, os, sys
-from fuse._coherence import inodes
+from fuse.coherence import inodes
 os.chdir(sys.argv[1])
 os.setuid({NOBODY})
 PR_SET_DUMPABLE = 4

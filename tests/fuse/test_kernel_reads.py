@@ -12,20 +12,20 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from dfs.client import open_client
-from dfs.client._lanes.carrier import ALL_INODES, Cause
-from dfs.client._lanes.meter import LaneMeter
 from dfs.client.access_times import Policy
+from dfs.client.lanes.carrier import ALL_INODES, Cause
+from dfs.client.lanes.meter import LaneMeter
 from dfs.config import Client as ClientConfig
 from dfs.config import ClientLimits, Mount
+from dfs.daemon.metrics.instruments import Timings
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from dfs.metrics.instruments import Timings
 from dfs.runtime.real import RealClock, RealEnv, scheduler
 from fuse import calls
-from fuse._coherence.pages import Pages
-from fuse._lanes.kernel_reads import ANSWER, STREAK, KernelReads, why_no_lanes
-from fuse.handles import Handles
+from fuse.coherence.pages import Pages
+from fuse.handlers.handles import Handles
+from fuse.lanes.kernel_reads import ANSWER, STREAK, KernelReads, why_no_lanes
 from fuse.waiter import Waiter
 from tests.client.loopback import LoopbackCluster
 from tests.credentials.tenant import fails_with

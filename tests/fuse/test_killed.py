@@ -15,8 +15,8 @@ import trio
 import trio.testing
 
 from dfs.config import Mount
-from fuse import mountpoints
-from fuse.killed_callers import OF_PYFUSE3, Waiting, killable
+from fuse.callers.killed_callers import OF_PYFUSE3, Waiting, killable
+from fuse.lifecycle import mountpoints
 from tests.support.silent_mount import (
     PATIENCE_S,
     Silence,

@@ -1,4 +1,4 @@
-"""Fuzzes `fuse/_lanes/reads.c` against its twin. The test plays kernel and server, on sockets.
+"""Fuzzes `fuse/lanes/reads.c` against its twin. The test plays kernel and server, on sockets.
 
 `tests/rpc/test_lane_answers.py` fuzzes the answers themselves. `scripts/sanitize` runs more seeds.
 """
@@ -12,15 +12,15 @@ from contextlib import ExitStack, closing
 from random import Random
 from struct import Struct
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums
-from dfs.client._lanes.carrier import ALL_INODES, Cause, Grant
+from dfs.client.lanes.carrier import ALL_INODES, Cause, Grant
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.batched_reads import ChunkRanges, RangeData
-from dfs.rpc import codec
-from dfs.rpc.frame import Kind
-from dfs.runtime.real._lane import Link
-from fuse._lanes import _native
+from dfs.net.rpc import codec
+from dfs.net.rpc.frame import Kind
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.runtime.real.lane import Link
+from fuse.lanes import _native
 from tests.simulation.lane import Frame, pop_frame
 from tests.simulation.mount_lanes import LAYOUT, READ, READS_MAX, TwinCarrier, parse
 

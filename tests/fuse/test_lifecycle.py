@@ -25,13 +25,13 @@ from dfs.errors import Failure
 from dfs.messages.common import Attributes
 from dfs.runtime import Clock
 from dfs.runtime.real import RealEnv
-from fuse import mountpoints
+from fuse.callers.processes import identity_of
+from fuse.coherence.invalidation import InvalidateInode, InvalidateName
 from fuse.command import mount
-from fuse.invalidation import InvalidateInode, InvalidateName
-from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
-from fuse.processes import identity_of
+from fuse.handlers.xattrs import MOUNT_NAME
+from fuse.lifecycle import mountpoints
+from fuse.lifecycle.mounting import Mounting, MountOptions, prepare_mountpoint
 from fuse.unmounting import umount
-from fuse.xattrs import MOUNT_NAME
 from tests.conftest import ExpectedLogs
 from tests.disks import rig
 from tests.fuse.memory import MemoryClient

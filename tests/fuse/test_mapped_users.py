@@ -12,10 +12,10 @@ from dfs.config import Mount as MountLimits
 from dfs.messages.common import Credentials
 from dfs.messages.credentials import Credential, Role
 from dfs.runtime.real import RealClock, RealEnv
-from fuse.invalidation import MountedKernel
-from fuse.kernel_cache import KernelCache
-from fuse.killed_callers import OF_PYFUSE3
-from fuse.mapped_users import MappedOperations
+from fuse.callers.killed_callers import OF_PYFUSE3
+from fuse.callers.mapped_users import MappedOperations
+from fuse.coherence.invalidation import MountedKernel
+from fuse.coherence.kernel_cache import KernelCache
 from tests.fuse.memory import MemoryClient
 from tests.support.fuse_handlers import ROOT, refused, run
 

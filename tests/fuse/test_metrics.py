@@ -12,10 +12,10 @@ from pyfuse3 import FileNameT, InodeT, ModeT
 
 from dfs.config import Mount as MountLimits
 from dfs.runtime.real import RealClock, RealEnv
-from fuse.invalidation import MountedKernel
-from fuse.kernel_cache import KernelCache
+from fuse.coherence.invalidation import MountedKernel
+from fuse.coherence.kernel_cache import KernelCache
+from fuse.handlers.operations import Operations
 from fuse.metrics import FuseMeter
-from fuse.operations import Operations
 from tests.fuse.memory import MemoryClient
 from tests.metrics.scraping import Scrape
 from tests.support.fuse_handlers import ROOT, Mount, context

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from dfs.namespace import acls
-from dfs.namespace.acls import AclEntry
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.acls import AclEntry
 from tests.support.syscalls import CAPABILITY, as_user, opened, refused, rename_with
 
 pytestmark = pytest.mark.mount
@@ -27,9 +27,10 @@ NOBODY = 65534
 GROUP = 4242
 ANY = 2**32 - 1  # what the kernel has for an id where there is none
 # A listing of 100,000 entries is what the file system is meant for; making them takes minutes.
-# These are enough for a mount to fetch as many at a time as it ever does (`fuse/directories.py`).
-# On a cluster every name is a replicated command, and the kernel lets one at a time be made in a
-# directory: there the large ones are a few requests long. scripts/bench has the huge one.
+# These are enough for a mount to fetch as many at a time as it ever does
+# (`fuse/handlers/directories.py`). On a cluster every name is a replicated command, and the kernel
+# lets one at a time be made in a directory: there the large ones are a few requests long.
+# scripts/bench has the huge one.
 ON_A_CLUSTER = "DFS_TEST_MOUNT" in os.environ
 MANY, SOME = (600, 250) if ON_A_CLUSTER else (3_000, 400)
 # user::rwx user:1000:r-x group::rwx mask::rwx other::r-x

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fuse import mountpoints
 from fuse.command import mount
+from fuse.lifecycle import mountpoints
 from fuse.unmounting import sync, umount
 from tests.fuse.processes import MountProcess, mount_process
 from tests.support.syscalls import RWF_DSYNC, opened, pwrite_with, refused

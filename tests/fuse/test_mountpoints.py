@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fuse.mounting import MountOptions
-from fuse.mountpoints import resolved
+from fuse.lifecycle.mounting import MountOptions
+from fuse.lifecycle.mountpoints import resolved
 
 
 def test_a_path_is_resolved_but_for_its_last_part(

@@ -10,7 +10,7 @@ import trio
 from dfs.config import Mount
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
-from fuse.kernel_cache import KernelCache
+from fuse.coherence.kernel_cache import KernelCache
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.kernel_cache import Kernel

@@ -18,7 +18,7 @@ from dfs.messages.common import Credentials
 from dfs.messages.metadata import DirectoryPage
 from dfs.messages.operations import Create, MakeDirectory, Operation, Rename
 from dfs.runtime.real import RealClock
-from fuse import callers
+from fuse.callers import caller_credentials
 from tests.fuse.memory import MemoryClient, MemoryFile
 from tests.support.fuse_handlers import ROOT, Fields, Mount, change, context, refused, run
 
@@ -262,7 +262,7 @@ def groups_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         pids.append(pid)
         return frozenset({500})
 
-    monkeypatch.setattr(callers, "groups_of", groups_of)
+    monkeypatch.setattr(caller_credentials, "groups_of", groups_of)
     return pids
 
 
@@ -310,9 +310,9 @@ def test_a_refusal_that_groups_cannot_lift_stays(groups_read: list[int]) -> None
 
 
 def test_a_process_that_is_gone_has_no_groups() -> None:
-    assert callers.full_caller_of(context(1, 2, 0)) == Credentials(1, 2)
+    assert caller_credentials.full_caller_of(context(1, 2, 0)) == Credentials(1, 2)
     uid, gid = os.geteuid(), os.getegid()
-    mine = callers.full_caller_of(context(uid, gid, os.getpid()))
+    mine = caller_credentials.full_caller_of(context(uid, gid, os.getpid()))
     assert mine == Credentials(uid, gid, tuple(sorted(os.getgroups())))
 
 

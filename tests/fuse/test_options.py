@@ -6,7 +6,7 @@ import pytest
 
 from dfs.client.access_times import Policy
 from dfs.errors import Failure
-from fuse.options import parse
+from fuse.lifecycle.options import parse
 
 
 def test_the_last_word_on_something_counts() -> None:

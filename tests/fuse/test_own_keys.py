@@ -9,9 +9,9 @@ from dfs.errors import os_failure
 from dfs.messages import common
 from dfs.messages.classes import StorageClass
 from dfs.messages.operations import RenameFlags, SetClass, Unlink
-from dfs.namespace.storage_classes import KEY_SHIFT
+from dfs.rules.namespace.storage_classes import KEY_SHIFT
 from dfs.runtime.real import RealClock
-from master.state import storage_classes
+from master.state.packs import storage_classes
 from tests.fuse.memory import MemoryClient
 from tests.support.fuse_handlers import ROOT, refused, run
 

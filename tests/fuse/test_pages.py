@@ -13,12 +13,12 @@ from trio.testing import wait_all_tasks_blocked
 from dfs.errors import Failure, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from fuse._coherence.floods import WAITING_MAX, Origin
-from fuse._coherence.notices import Barrier, DropPages, End, RaiseSize
-from fuse._coherence.page_cache import PageCache
-from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around
-from fuse._coherence.write_calls import PAUSE_S, QUESTION_S, STALLED_PAUSES
-from fuse.handles import Handles
+from fuse.coherence.floods import WAITING_MAX, Origin
+from fuse.coherence.notices import Barrier, DropPages, End, RaiseSize
+from fuse.coherence.page_cache import PageCache
+from fuse.coherence.ranges import END, RANGES_MAX, Ranges, around
+from fuse.coherence.write_calls import PAUSE_S, QUESTION_S, STALLED_PAUSES
+from fuse.handlers.handles import Handles
 from tests.credentials.tenant import fails_with
 from tests.fuse.memory import MemoryClient
 from tests.support import kernel_cache

@@ -6,7 +6,7 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from fuse.removals import AHEAD_NS, MANY, Removals
+from fuse.handlers.removals import AHEAD_NS, MANY, Removals
 
 ME, OTHER, DIRECTORY = os.getpid(), os.getppid(), 7
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs.errors import Failure
-from fuse.request_timeouts import NAMES, must_be_off
+from fuse.lifecycle.request_timeouts import NAMES, must_be_off
 
 
 @pytest.mark.parametrize("name", NAMES)

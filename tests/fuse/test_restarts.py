@@ -21,7 +21,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.runtime import Clock
-from fuse.syscall_restarts import REMEMBERED_S, Attempt, Restarts
+from fuse.coherence.syscall_restarts import REMEMBERED_S, Attempt, Restarts
 from tests.simulation.world import World
 
 DIRECTORY, INNER, THREAD, UNKNOWN = 7, 8, 1 << 30, 0

@@ -14,10 +14,10 @@ import trio
 
 from dfs.messages.common import Credentials
 from dfs.runtime.real import RealClock
+from fuse.handlers.writes import Writes
+from fuse.handlers.xattrs import CAPABILITY
 from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
 from fuse.runs import STREAK, Runs
-from fuse.writes import Writes
-from fuse.xattrs import CAPABILITY
 from tests.fuse.processes import MountProcess, mount_process
 from tests.simulation.taps import Taps
 from tests.support.fuse_handlers import Mount

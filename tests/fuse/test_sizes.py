@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from dfs.messages.common import ROOT
 from dfs.messages.sizes import NewSize
-from fuse._coherence.notices import Barrier, LowerSize, RaiseSize
-from fuse.handles import Handle
+from fuse.coherence.notices import Barrier, LowerSize, RaiseSize
+from fuse.handlers.handles import Handle
 from tests.support import kernel_cache as cache
 
 

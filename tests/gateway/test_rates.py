@@ -7,7 +7,7 @@ from functools import partial
 
 import trio
 
-from dfs.gateway.common._rates import Rates, name_of
+from dfs.gateway.common.rates import Rates, name_of
 from tests.files.access_methods import KEY, S3
 from tests.gateway.s3.requests import anonymous
 from tests.gateway.web.site import ANN, BOB, on_site

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from chunkserver.disk._header_index import SLOT_BYTES
+from chunkserver.disk.header_index import SLOT_BYTES
 from tests.waiting import until
 
 pytestmark = [

@@ -14,7 +14,7 @@ from dfs.daemon.memory_budget import Budget, Claim
 from dfs.files.documents import Documents
 from dfs.gateway.s3 import server as s3_server
 from dfs.gateway.web import gateway
-from dfs.http.server import Server
+from dfs.net.http.server import Server
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.conftest import ExpectedLogs

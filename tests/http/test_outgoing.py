@@ -14,9 +14,9 @@ from aiosmtpd.controller import Controller
 
 from dfs.gateway.accounts import mail
 from dfs.gateway.accounts.outbox import MailServer
-from dfs.http import authorities, outgoing
-from dfs.http.client import HttpClient
-from dfs.http.forward_proxy import proxy_for
+from dfs.net.http import authorities, outgoing
+from dfs.net.http.client import HttpClient
+from dfs.net.http.forward_proxy import proxy_for
 from dfs.runtime.real import RealEnv
 from tests.cli.operators.receiver import receiving
 from tests.support.certificates import make_certificate

@@ -5,8 +5,8 @@ import trio
 
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.multipart import FIELDS_MAX, Form
-from dfs.http.connection import Response, head_of
-from dfs.http.ranges import byte_range
+from dfs.net.http.connection import Response, head_of
+from dfs.net.http.ranges import byte_range
 
 KIND = 'Multipart/Form-Data; boundary="B"'
 PART = b"--B\r\nContent-Disposition: form-data; "

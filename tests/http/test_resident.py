@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.rpc.tls_contexts import _make_certificate
+from dfs.net.rpc.tls_contexts import _make_certificate
 from tests.local.driver import Local
 from tests.log_lines import following, line_with
 from tests.support.http_heads import MIB, head

@@ -21,10 +21,10 @@ from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.key_ids import KeyIds
-from dfs.kms.settings import path_in
-from dfs.kms.transit import open_transit
-from dfs.kms.wrapped import key_file_text
 from dfs.messages.common import ROOT
+from dfs.net.kms.settings import path_in
+from dfs.net.kms.transit import open_transit
+from dfs.net.kms.wrapped import key_file_text
 from master.backup.format import Reader
 from tests.gateway.s3.inside import SECRET, USERS, Inside, access_key
 from tests.kms.services import OPERATOR, SERVER, FakeService

@@ -28,9 +28,9 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from dfs.errors import Refusal
-from dfs.http.connection import Request, Response
-from dfs.http.server import Server
-from dfs.kms.transit import RENEWAL
+from dfs.net.http.connection import Request, Response
+from dfs.net.http.server import Server
+from dfs.net.kms.transit import RENEWAL
 from dfs.runtime import Env
 from tests.house import ROOT
 from tests.support.certificates import make_certificate

@@ -19,7 +19,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from dfs.gateway.s3.store.encryption import DATA_KEY
 from dfs.gateway.s3.store.key_ids import DataKey
-from dfs.kms.wrapped import parse_key_file
+from dfs.net.kms.wrapped import parse_key_file
 from tests.kms.rig import decompressed, spellings
 from tests.kms.site import Site, running_site
 from tests.support.endpoints import asked, free_port, listens

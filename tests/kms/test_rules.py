@@ -13,17 +13,17 @@ from prometheus_client import generate_latest
 
 from chunkserver.packs.reader import PackReader
 from chunkserver.packs.storage import PackStorage
-from dfs.admin.findings import State
+from dfs.admin.health.findings import State
 from dfs.client import snapshots
 from dfs.errors import Failure
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.data_keys import DataKeys
 from dfs.gateway.s3.store.key_ids import KeyIds
-from dfs.kms.cache import KeyCache
-from dfs.kms.transit import Transit
-from dfs.kms.wrapped import key_file_text
 from dfs.messages.common import ROOT
-from dfs.rpc.codec import encode
+from dfs.net.kms.cache import KeyCache
+from dfs.net.kms.transit import Transit
+from dfs.net.kms.wrapped import key_file_text
+from dfs.net.rpc.codec import encode
 from tests.kms import rig
 from tests.kms.rig import CLASS_KEY, KEEP_S, NODE, REFRESH_S, Rig, sse
 from tests.kms.services import SERVER

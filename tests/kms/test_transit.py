@@ -12,9 +12,9 @@ import trio
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
-from dfs.kms.settings import parse_settings
-from dfs.kms.transit import BATCH_KEYS, RENEWAL, open_transit
-from dfs.kms.wrapped import key_file_text, parse_key_file
+from dfs.net.kms.settings import parse_settings
+from dfs.net.kms.transit import BATCH_KEYS, RENEWAL, open_transit
+from dfs.net.kms.wrapped import key_file_text, parse_key_file
 from dfs.runtime.real import RealEnv
 from tests.kms.services import OPERATOR, SERVER, FakeService, Vault, running_vault
 from tests.support.endpoints import free_port

@@ -7,7 +7,7 @@ import re
 import yaml
 
 from dfs.config import ChunkserverLimits, MasterLimits, Raft
-from master.backup._retention import budget_bytes, count_kept
+from master.backup.retention import budget_bytes, count_kept
 from master.chunks.servers import FREE_LEAST
 from master.history import trash_limits
 from tests.kubernetes.images import ROOT

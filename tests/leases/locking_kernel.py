@@ -1,6 +1,7 @@
 """A kernel that believes names, as a mount tells them, and locks directories, as Linux does.
 
-It uses the real `fuse.kernel_cache` and a client of a simulated cluster. What matters of Linux:
+It uses the real `fuse.coherence.kernel_cache` and a client of a simulated cluster. What matters of
+Linux:
 
 - a call that changes names holds the locks of their directories until the mount answers;
 - to forget a name it takes its directory's lock, one notice after the other;
@@ -26,8 +27,8 @@ from dfs.messages.common import Attributes
 from dfs.messages.operations import CREATING, MakeLink, Operation, RemoveDirectory, Rename, named
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
-from fuse.invalidation import InvalidateName, Invalidation
-from fuse.kernel_cache import KernelCache
+from fuse.coherence.invalidation import InvalidateName, Invalidation
+from fuse.coherence.kernel_cache import KernelCache
 
 T = TypeVar("T")
 Place = tuple[int, bytes]
@@ -169,7 +170,7 @@ class LockingKernel:
         async with self._holding({directory}):
             self._names.pop((directory, name), None)
 
-    # -- `fuse.invalidation.Kernel`: what takes no lock
+    # -- `fuse.coherence.invalidation.Kernel`: what takes no lock
 
     def invalidate_inode(self, inode: int, attr_only: bool) -> None:
         self._attributes.pop(inode, None)

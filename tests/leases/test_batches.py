@@ -18,7 +18,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.rows import Rows, Wanted
-from dfs.namespace.records import FIRST_COOKIE
+from dfs.rules.namespace.records import FIRST_COOKIE
 from tests.leases.sharing import play
 from tests.leases.traffic import traffic
 from tests.simulation.taps import Taps

@@ -11,7 +11,7 @@ from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
-from dfs.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.flags import IMMUTABLE
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate, write_file

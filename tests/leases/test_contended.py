@@ -10,26 +10,26 @@ from contextlib import suppress
 import pytest
 import trio
 
-from dfs._rewind.folder import Folder
-from dfs._rewind.rewind import Rewind, Target
 from dfs.client.file.data_cache import KnownFile
-from dfs.client.rows._idle_ownership import IDLE_S
-from dfs.client.rows._kept_names import KeptNames
-from dfs.client.rows._turns import BRIEF_S, Turns
+from dfs.client.rows.idle_ownership import IDLE_S
+from dfs.client.rows.kept_names import KeptNames
+from dfs.client.rows.turns import BRIEF_S, Turns
 from dfs.client.trash import TrashCan
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files.rewind.folder import Folder
+from dfs.files.rewind.rewind import Rewind, Target
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
 from dfs.gateway.accounts.accounts import Accounts
-from dfs.gateway.web._rewind_records import GatewayRecords
+from dfs.gateway.web.rewind_records import GatewayRecords
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, MakeLink, Rename, Unlink
 from dfs.messages.shards import Hold, HoldVolume
-from dfs.namespace.records import decode_entry, key, key2
-from dfs.namespace.tables import DENTRIES, DIRINDEX
+from dfs.rules.namespace.records import decode_entry, key, key2
+from dfs.rules.namespace.tables import DENTRIES, DIRINDEX
 from master.check.repair import FindingRepair
 from master.leases import row_replies
-from master.leases._hand_overs import HandOvers
+from master.leases.hand_overs import HandOvers
 from master.state.commands import MendRecords, RecordChange
 from tests.leases.contention import (
     PIECE,

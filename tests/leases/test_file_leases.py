@@ -13,8 +13,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
 from dfs.messages.snapshots import CreateSnapshot
 from master.leases import size_recovery
-from master.leases._queued_requests import QueuedRequests
 from master.leases.leases import Leases as LeaderLeases
+from master.leases.queued_requests import QueuedRequests
 from tests.leases.sharing import Programs, play
 from tests.simulation.cluster import Knobs
 from tests.simulation.taps import Taps

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
-from dfs.moves import steps
-from dfs.moves._incremental import IncrementalCopy
-from dfs.moves.copying import Progress
+from dfs.volume_moves import steps
+from dfs.volume_moves.copying import Progress
+from dfs.volume_moves.incremental import IncrementalCopy
 from tests.mirror import sites as mirror
 from tests.mirror.rules.common import DATA, mirrored
 from tests.shards import rig as shards

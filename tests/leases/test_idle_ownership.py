@@ -8,13 +8,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.client.rows._idle_ownership import IDLE_S
+from dfs.client.rows.idle_ownership import IDLE_S
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
 from dfs.messages.operations import SetAttributes, Unlink
 from dfs.messages.rows import Wanted
 from master.leases.leases import Leases as LeaderLeases
-from master.state import deferred_sizes
+from master.state.files import deferred_sizes
 from tests.leases.sharing import Programs, pause, play
 from tests.simulation.cluster import CHUNKS
 from tests.simulation.mutants.directed_runs import check_found, names_in

@@ -21,8 +21,8 @@ from dfs.messages.operations import (
     Rename,
     Unlink,
 )
-from fuse import syscall_restarts
-from fuse.kernel_cache import MARGIN_S
+from fuse.coherence import syscall_restarts
+from fuse.coherence.kernel_cache import MARGIN_S
 from tests.leases.locking_kernel import LockingKernel
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from dfs.client import _quota_trees
+from dfs.client import quota_trees
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Credentials
@@ -27,14 +27,15 @@ from dfs.messages.operations import (
 from dfs.messages.shards import Hold, HoldVolume
 from dfs.messages.trash import ListLost, LostNames, SetKeep
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace import _reassigning
-from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.queries import find_inode
+from dfs.rules.namespace import reassigning
+from dfs.rules.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.queries import find_inode
 from master.check.state import check_state
 from master.clients import operations
 from master.leases.leases import HELD_UP_S
 from master.scanning.findings import Found
-from master.state import _temporary_quotas, quota_use, volumes
+from master.state.quotas import quota_use, temporary_quotas
+from master.state.volumes import volume_rows
 from tests.support.scenarios import simulate
 from tests.support.short_waits import advance_wall_time
 from tests.support.sim_files import change_mode, exists, make, mkdir
@@ -99,18 +100,18 @@ class Scene:
     async def must_be_in(self, directory):
         assert (await self.client.lookup(directory, b"tree")).inode == self.tree
         for inode in (self.tree, self.sub, self.file):
-            assert volumes.tag_of(self.tables, inode) == directory
+            assert volume_rows.tag_of(self.tables, inode) == directory
             assert (await self.client.attributes(inode)).quota == directory
         assert self.quota(self.nested).above == directory
         assert self.quota(self.tree) is None
-        assert not list(_temporary_quotas.listed(self.tables))
+        assert not list(temporary_quotas.listed(self.tables))
         self.check_state()
 
 
 @pytest.fixture(params=["small", "large"])
 def run(request, tmp_path, monkeypatch):
     if request.param == "large":
-        monkeypatch.setattr(_reassigning, "NAMES_MAX", 2)
+        monkeypatch.setattr(reassigning, "NAMES_MAX", 2)
 
     def run(case):
         async def scenario(cluster):
@@ -207,7 +208,7 @@ def test_an_exchange_needs_space_only_for_the_difference(run):
         await s.limit(s.new, files=NAMES + 1)
         assert await s.move(flags=RenameFlags.EXCHANGE) == "ok"
         await s.must_be_in(s.new)
-        assert volumes.tag_of(s.tables, other) == s.old
+        assert volume_rows.tag_of(s.tables, other) == s.old
 
     run(case)
 
@@ -239,7 +240,7 @@ def test_a_tree_above_the_limit_is_left_to_a_copy(run, monkeypatch):
         assert await s.move() == "EXDEV"
         await s.must_be_in(s.old)
 
-    monkeypatch.setattr(_quota_trees, "TREE_NAMES_MAX", NAMES - 1)
+    monkeypatch.setattr(quota_trees, "TREE_NAMES_MAX", NAMES - 1)
     run(case)
 
 
@@ -247,7 +248,7 @@ def test_a_tree_above_the_limit_is_left_to_a_copy(run, monkeypatch):
 @large
 @pytest.mark.parametrize("last", [TemporaryStep.BEGIN, TemporaryStep.REMOVE])
 def test_the_next_leader_finishes_for_a_client_that_has_gone(run, monkeypatch, last):
-    take_step = _quota_trees._take_step
+    take_step = quota_trees._take_step
 
     async def case(s):
         stopped = trio.Event()
@@ -260,7 +261,7 @@ def test_the_next_leader_finishes_for_a_client_that_has_gone(run, monkeypatch, l
                 stopped.set()
                 await trio.sleep_forever()
 
-        monkeypatch.setattr(_quota_trees, "_take_step", stopping)
+        monkeypatch.setattr(quota_trees, "_take_step", stopping)
         async with s.cluster.client("b") as mover, trio.open_nursery() as nursery:
             await make(mover, b"first")
             nursery.start_soon(s.move, mover)
@@ -271,7 +272,7 @@ def test_the_next_leader_finishes_for_a_client_that_has_gone(run, monkeypatch, l
             await s.cluster.until_leader()
             assert s.quota(s.tree) is not None
             nursery.cancel_scope.cancel()
-        await s.until(lambda: not list(_temporary_quotas.listed(s.tables)))
+        await s.until(lambda: not list(temporary_quotas.listed(s.tables)))
         await s.must_be_in(s.old if last == TemporaryStep.BEGIN else s.new)
 
     run(case)
@@ -279,7 +280,7 @@ def test_the_next_leader_finishes_for_a_client_that_has_gone(run, monkeypatch, l
 
 @large
 def test_a_quota_that_an_operator_sets_meanwhile_stays(run, monkeypatch):
-    take_step = _quota_trees._take_step
+    take_step = quota_trees._take_step
 
     async def case(s):
         async def overtaken(client, top, step):
@@ -287,7 +288,7 @@ def test_a_quota_that_an_operator_sets_meanwhile_stays(run, monkeypatch):
                 await s.limit(top, files=50)
             await take_step(client, top, step)
 
-        monkeypatch.setattr(_quota_trees, "_take_step", overtaken)
+        monkeypatch.setattr(quota_trees, "_take_step", overtaken)
         assert await s.move() == "ok"
         assert (s.quota(s.tree).files_max, s.quota(s.tree).files_used) == (50, NAMES)
         s.check_state()
@@ -333,14 +334,17 @@ def test_a_file_stays_in_its_volume_when_the_directory_of_its_tag_is_gone(run):
         assert await s.move() == "ok"
         await s.client.perform(RemoveDirectory(s.all, b"old", ROOT))
         await s.until(lambda: find_inode(s.tables, s.old) is None)
-        assert list(volumes.tags_from(s.tables, volumes.tag_of(s.tables, s.file))) == [s.old, s.all]
+        assert list(volume_rows.tags_from(s.tables, volume_rows.tag_of(s.tables, s.file))) == [
+            s.old,
+            s.all,
+        ]
 
     run(case)
 
 
 @large
 def test_others_neither_use_nor_end_a_temporary_quota(run, monkeypatch):
-    take_step = _quota_trees._take_step
+    take_step = quota_trees._take_step
 
     async def case(s):
         async def disturbed(client, top, step):
@@ -350,7 +354,7 @@ def test_others_neither_use_nor_end_a_temporary_quota(run, monkeypatch):
                     assert await s.move(other) == "EXDEV"
                     await take_step(other, top, TemporaryStep.END)
 
-        monkeypatch.setattr(_quota_trees, "_take_step", disturbed)
+        monkeypatch.setattr(quota_trees, "_take_step", disturbed)
         assert await s.move() == "ok"
         await s.must_be_in(s.new)
 
@@ -359,7 +363,7 @@ def test_others_neither_use_nor_end_a_temporary_quota(run, monkeypatch):
 
 @large
 def test_a_rename_that_is_cancelled_in_its_first_step_leaves_no_quota(run, monkeypatch):
-    take_step = _quota_trees._take_step
+    take_step = quota_trees._take_step
 
     async def case(s):
         async def cancelled(client, top, step):
@@ -367,10 +371,10 @@ def test_a_rename_that_is_cancelled_in_its_first_step_leaves_no_quota(run, monke
             scope.cancel()
             await trio.lowlevel.checkpoint()
 
-        monkeypatch.setattr(_quota_trees, "_take_step", cancelled)
+        monkeypatch.setattr(quota_trees, "_take_step", cancelled)
         with trio.CancelScope() as scope:
             await s.move()
-        await s.until(lambda: not list(_temporary_quotas.listed(s.tables)))
+        await s.until(lambda: not list(temporary_quotas.listed(s.tables)))
         await s.must_be_in(s.old)
 
     run(case)

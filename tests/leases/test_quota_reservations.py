@@ -11,7 +11,7 @@ from dfs.client import Client
 from dfs.client.masters.session import ClientSession
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Operation, QuotaState, SetQuota, TakeRoom
-from master.state import quota_use
+from master.state.quotas import quota_use
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir

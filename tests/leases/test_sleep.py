@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
+from dfs.rules.chunk.checksums import piece_checksums
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.simulation.world.timeline import NodeClock

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dfs.messages.metadata import GetChunks
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import read_file, simulate, write_file

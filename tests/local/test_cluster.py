@@ -21,8 +21,8 @@ from dfs.local import mounts, processes
 from dfs.local.layout import MASTER, Member, Root
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
+from dfs.rules.levels import HIGHEST
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import HIGHEST
 from tests.local.driver import Local
 from tests.metrics.scraping import Scrape
 from tests.support.endpoints import asked

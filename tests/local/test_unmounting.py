@@ -8,7 +8,7 @@ import trio
 from dfs.errors import Failure
 from dfs.local import mounts
 from dfs.runtime.real import RealEnv
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 
 
 @pytest.mark.parametrize(

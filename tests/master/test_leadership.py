@@ -27,9 +27,9 @@ from dfs.messages.metadata import ChunkMap, Numbered, OpenSession, Submit, Submi
 from dfs.messages.operations import DropReplicas
 from dfs.messages.recovery import GetRecovery
 from dfs.messages.rows import GetRows
-from dfs.rpc import Connection, Endpoint, Identity, connect
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import OURS
+from dfs.net.rpc import Connection, Endpoint, Identity, connect
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import OURS
 from master.leadership import Leadership
 from master.server import MasterServer
 from master.state import queries

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dfs.messages._master_health import MasterReport, ServiceTime
-from master._health.masters import PATIENCE_MAX_S, Rounds, accusations, flush_patience_s
+from dfs.messages.master_health import MasterReport, ServiceTime
+from master.health.masters import PATIENCE_MAX_S, Rounds, accusations, flush_patience_s
 
 MEMBERS = [1, 2, 3]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import snapshots
-from dfs.upgrade.levels import FLOOR, HIGHEST, OURS, Release
+from dfs.rules.levels import FLOOR, HIGHEST, OURS, Release
 from master.leadership import Leadership
 from master.raft.node import RaftNode
 from master.state import founding

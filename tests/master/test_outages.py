@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs.messages._health import Evidence
+from dfs.messages.health import Evidence
 from master.chunks.conditions import Condition
 
 

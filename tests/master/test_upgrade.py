@@ -9,7 +9,7 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import FLOOR, HIGHEST, LEVELS, OURS, Level, Release
+from dfs.rules.levels import FLOOR, HIGHEST, LEVELS, OURS, Level, Release
 from master.clients.requests import Clients
 from master.state import queries
 from master.state.level import level_of

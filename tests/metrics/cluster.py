@@ -14,8 +14,8 @@ from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import Client, open_client
 from dfs.client.metrics import ClientMetrics, reasons
 from dfs.config import Chunkserver, Master, Metrics
-from dfs.metrics.monitor import Monitor
-from dfs.metrics.rpc import Rpc
+from dfs.daemon.metrics.monitor import Monitor
+from dfs.daemon.metrics.rpc import Rpc
 from fuse.metrics import FuseMeter
 from tests.metrics.scraping import Answered, Scrape, get, scrape
 from tests.simulation.cluster import Knobs, SimCluster

@@ -12,9 +12,9 @@ import trio
 from prometheus_client.core import Metric
 
 from dfs.config import Metrics
+from dfs.daemon.metrics.families import counter
+from dfs.daemon.metrics.monitor import Monitor
 from dfs.errors import Failure
-from dfs.metrics.families import counter
-from dfs.metrics.monitor import Monitor
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.metrics.scraping import get, scrape

@@ -13,9 +13,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfs.config import Metrics
+from dfs.daemon.metrics.server import HttpServer, answer
 from dfs.errors import Code, Failure
-from dfs.http.connection import Response
-from dfs.metrics.server import HttpServer, answer
+from dfs.net.http.connection import Response
 from dfs.runtime.network import send_all
 from tests.conftest import ExpectedLogs
 from tests.metrics.scraping import ask, get
@@ -59,7 +59,7 @@ def with_server(stage: Stage, main: Main, limits: Metrics = LIMITS) -> None:
 
 @contextmanager
 def watching() -> Iterator[list[str]]:
-    handler, logger = Lines(), logging.getLogger("dfs.metrics")
+    handler, logger = Lines(), logging.getLogger("dfs.daemon.metrics")
     logger.addHandler(handler)
     try:
         yield handler.lines
@@ -147,11 +147,11 @@ def test_any_bytes_are_at_most_one_log_line(data: bytes) -> None:
             assert (await get(stage.client, address, "/small")).body == b"here"
         assert len(lines) <= 1
 
-    logging.getLogger("dfs.metrics").propagate = False  # what is logged is looked at here
+    logging.getLogger("dfs.daemon.metrics").propagate = False  # what is logged is looked at here
     try:
         with_server(stage, main)
     finally:
-        logging.getLogger("dfs.metrics").propagate = True
+        logging.getLogger("dfs.daemon.metrics").propagate = True
 
 
 def test_a_look_whether_the_port_is_open_is_no_log_line(stage: Stage) -> None:

@@ -27,16 +27,16 @@ from dfs.messages.mirror import Follow, GetMirror, MirrorStatus, Role, Site
 from dfs.messages.operations import Create, MakeDirectory
 from dfs.messages.snapshots import Schedule, SetSchedule
 from dfs.mirror import link, process
-from dfs.namespace.records import Extent, Inode, decode_entry, key, range_of
-from dfs.namespace.snapshot_inodes import SNAPSHOTS
-from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace.records import Extent, Inode, decode_entry, key, range_of
+from dfs.rules.namespace.snapshot_inodes import SNAPSHOTS
+from dfs.rules.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
 from master.mirror import source
 from master.state import StateMachine, snapshots
 from master.state.mirror import records
-from master.state.past import AsOf
+from master.state.snapshots.past import AsOf
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation

@@ -28,9 +28,9 @@ from dfs.messages.mirror import Demote, Depth, Promote, Role, RowPage, Verify
 from dfs.mirror import chunks, process, pulling
 from dfs.mirror.protocol import Bytes
 from dfs.mirror.serving import Serving
-from dfs.namespace.records import key
-from dfs.namespace.site_rows import position
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.site_rows import position
+from dfs.rules.namespace.tables import INODES
 from master.chunks import reports
 from master.mirror import follower, reading, source
 from master.state.mirror import records

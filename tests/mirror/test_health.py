@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.admin import mirror_health
+from dfs.admin.health import mirror_health
 from dfs.messages.mirror import LinkReport, MirrorStatus, Role, Site
 
 

@@ -15,11 +15,11 @@ from dfs.messages.mirror import Demote, Depth, EndMirror, PauseMirror, Role, Ver
 from dfs.mirror import link, process, serving
 from dfs.mirror.classes import ClassMatch
 from dfs.mirror.protocol import Packed
-from dfs.namespace import site_rows
-from dfs.namespace.records import Inode, key, new_inode
-from dfs.namespace.tables import INODES
-from dfs.rpc import Reply
-from dfs.upgrade.levels import OURS, Release
+from dfs.net.rpc import Reply
+from dfs.rules.levels import OURS, Release
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Inode, key, new_inode
+from dfs.rules.namespace.tables import INODES
 from master.check.state import check_state
 from master.scanning.findings import Found, Kind
 from tests.mirror.rules.common import mirrored, refusal, with_rows

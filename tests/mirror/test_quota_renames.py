@@ -3,12 +3,12 @@
 import pytest
 
 from dfs.admin import quota_trees
-from dfs.client import _quota_trees
+from dfs.client import quota_trees as client_quota_trees
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Promote
 from dfs.messages.operations import Rename, TemporaryStep
-from dfs.namespace import _reassigning
-from master.state import quota_use
+from dfs.rules.namespace import reassigning
+from master.state.quotas import quota_use
 from tests.mirror.sites import inode_at, make_directory, play, write
 from tests.support.sim_shards import Root
 from tests.volumes.rig import outcome
@@ -41,8 +41,8 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
     tmp_path, monkeypatch, expected_logs, names_max, masters
 ):
     expected_logs("")
-    monkeypatch.setattr(_reassigning, "NAMES_MAX", names_max)
-    pass_to_entries, states = _quota_trees._pass_to_entries, []
+    monkeypatch.setattr(reassigning, "NAMES_MAX", names_max)
+    pass_to_entries, states = client_quota_trees._pass_to_entries, []
 
     async def scene(sites):
         async def look() -> None:
@@ -65,7 +65,7 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
         async with sites.a.client() as client:
             rename = await prepare(sites, client)
             files = await sites.a.files(b"old")
-            monkeypatch.setattr(_quota_trees, "_pass_to_entries", pass_and_look)
+            monkeypatch.setattr(client_quota_trees, "_pass_to_entries", pass_and_look)
             await client.perform(rename)
             await look()
             assert quota_use.find(sites.b.tables, await inode_at(client, b"new/tree")) is None
@@ -81,21 +81,21 @@ def test_a_mirror_that_is_promoted_midway_counts_right_and_can_remove_the_quota(
     tmp_path, monkeypatch, expected_logs, last
 ):
     expected_logs("")
-    monkeypatch.setattr(_reassigning, "NAMES_MAX", 2)
-    take_step, has_moved = _quota_trees._take_step, last == TemporaryStep.REMOVE
+    monkeypatch.setattr(reassigning, "NAMES_MAX", 2)
+    take_step, has_moved = client_quota_trees._take_step, last == TemporaryStep.REMOVE
 
     async def scene(sites):
         async def switching_over(client, top, step):
             await take_step(client, top, step)
             if step == last:
-                monkeypatch.setattr(_quota_trees, "_take_step", take_step)
+                monkeypatch.setattr(client_quota_trees, "_take_step", take_step)
                 await sites.a.ask(Demote())
                 await sites.until(lambda: sites.b.site.landed.is_last)
                 await sites.b.ask(Promote())
 
         async with sites.a.client() as client:
             rename = await prepare(sites, client)
-            monkeypatch.setattr(_quota_trees, "_take_step", switching_over)
+            monkeypatch.setattr(client_quota_trees, "_take_step", switching_over)
             assert await outcome(client.perform(rename)) == ("ok" if has_moved else "EROFS")
         await sites.must_be_equal()
         assert counted(sites.b, rename) == ([0, NAMES] if has_moved else [NAMES, 0])

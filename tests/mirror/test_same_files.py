@@ -22,12 +22,13 @@ from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Depth, PauseMirror, Promote, Verify
 from dfs.messages.trash import SetKeep
 from dfs.mirror import chunks
-from dfs.namespace import flags
-from dfs.namespace.queries import find_inode
+from dfs.rules.namespace import flags
+from dfs.rules.namespace.queries import find_inode
 from master.leases.sessions import LiveSessions
 from master.mirror import follower
-from master.state import queries, storage_classes, trash
+from master.state import queries, trash
 from master.state.mirror import records
+from master.state.packs import storage_classes
 from master.store import Store
 from tests.mirror.rules.common import DATA, Scene, codes, first_handle, mirrored
 from tests.mirror.sites import (

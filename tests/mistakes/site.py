@@ -12,8 +12,8 @@ from typing import Any
 import trio
 
 from chunkserver.server import ChunkServer
-from dfs.admin.findings import Health, State
-from dfs.admin.health import judge
+from dfs.admin.health.assessment import judge
+from dfs.admin.health.findings import Health, State
 from dfs.client import open_client
 from dfs.client.masters.direct_queries import ask_patiently
 from dfs.config import Chunkserver, Client, Master
@@ -21,7 +21,7 @@ from dfs.config.key_file import Keyring
 from dfs.errors import Failure, first_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 from dfs.runtime import Env
 from master.server import MasterServer
 from tests.simulation.cluster import PORT, SimCluster

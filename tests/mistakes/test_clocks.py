@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.admin.findings import State
+from dfs.admin.health.findings import State
 from dfs.cli.operators.clock import reset_command
 from dfs.cli.target import CommandSession
 from dfs.client.restore import Restore

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.admin.findings import Health
+from dfs.admin.health.findings import Health
 from dfs.config import ChunkserverLimits
 from dfs.messages.cluster import AcceptDisk
 from dfs.messages.common import ROOT

@@ -15,18 +15,18 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.admin.findings import Health, State
+from dfs.admin.health.findings import Health, State
 from dfs.client import classes
 from dfs.config import MasterLimits
-from dfs.kms.wrapped import FORMAT, WrappedKey, key_file_text
 from dfs.messages.classes import StorageClass
 from dfs.messages.cluster import AcceptDisk, ResetTime, TransferLeadership
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
 from dfs.messages.snapshots import Schedule, SetSchedule
-from dfs.namespace._mass_changes import SUSPICIOUS_FILES
+from dfs.net.kms.wrapped import FORMAT, WrappedKey, key_file_text
+from dfs.rules.damage.mass_changes import SUSPICIOUS_FILES
 from master.state import clock_jumps
-from master.state.pack_commands import PutClass
+from master.state.packs.pack_commands import PutClass
 from tests.conftest import ExpectedLogs
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
 from tests.simulation.cluster import KEYS_DIR, PORT

@@ -41,9 +41,9 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import acls, flags
-from dfs.namespace import queries as namespace
-from fuse.flags import GET_FLAGS, SET_FLAGS
+from dfs.rules.namespace import acls, flags
+from dfs.rules.namespace import queries as namespace
+from fuse.handlers.flags import GET_FLAGS, SET_FLAGS
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver
 

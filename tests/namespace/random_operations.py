@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 
-from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import (
@@ -29,6 +28,7 @@ from dfs.messages.operations import (
     TakeRoom,
     Unlink,
 )
+from dfs.rules.chunk.checksums import checksum
 
 ALICE = Credentials(1000, 1000, (2000,))
 

@@ -14,10 +14,19 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import acls, queries
-from dfs.namespace.acls import DEFAULT, GROUP, GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
-from dfs.namespace.flags import APPEND, IMMUTABLE, check_open
-from dfs.namespace.permissions import READ, WRITE, may
+from dfs.rules.namespace import acls, queries
+from dfs.rules.namespace.acls import (
+    DEFAULT,
+    GROUP,
+    GROUP_OWNER,
+    MASK,
+    OTHERS,
+    OWNER,
+    USER,
+    AclEntry,
+)
+from dfs.rules.namespace.flags import APPEND, IMMUTABLE, check_open
+from dfs.rules.namespace.permissions import READ, WRITE, may
 from tests.master.state.machine_driver import ALICE, BOB, Driver
 
 ACCESS = acls.ACCESS

@@ -27,8 +27,8 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import queries as namespace
-from master.state.pack_commands import PutClass
+from dfs.rules.namespace import queries as namespace
+from master.state.packs.pack_commands import PutClass
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver, error_name
 from tests.namespace.model import Model, Node

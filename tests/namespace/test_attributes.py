@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from dfs.layout import FILE_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import CommitWrite, MakeNode, MakeSymlink, SetAttributes
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import Inode
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import Inode
 from tests.master.state.machine_driver import ALICE, BOB, FIRST_NS, Driver
 
 

@@ -19,7 +19,7 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
-from dfs.namespace import queries as namespace
+from dfs.rules.namespace import queries as namespace
 from master.state import queries
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver

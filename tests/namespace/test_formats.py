@@ -17,8 +17,8 @@ from random import Random
 
 import pytest
 
-from dfs.namespace._formats import Sample, ranges
-from dfs.namespace._mass_changes import Fate, Named, Successors
+from dfs.rules.damage.formats import Sample, ranges
+from dfs.rules.damage.mass_changes import Fate, Named, Successors
 
 NOISE = Random(1).randbytes(400_000)
 WORDS = [Random(number).randbytes(4).hex() for number in range(3000)]

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.messages.locks import ENDLESS, Lock, LockKind
-from dfs.namespace.locks import Locks, _place, exclude, first_conflict, with_lock, without
+from dfs.rules.namespace.locks import Locks, _place, exclude, first_conflict, with_lock, without
 
 BYTES = 8
 OWNERS = 3
@@ -77,6 +77,6 @@ def test_one_more_range_among_thousands_is_placed_without_sorting_them(monkeypat
     """A mount does nothing else meanwhile."""
     held = tuple(Lock(LockKind.RANGE, 1, True, 2 * at, 2 * at + 1) for at in range(5000))
     wanted = Lock(LockKind.RANGE, 1, True, 10_000, 10_001)
-    monkeypatch.setattr("dfs.namespace.locks._place", place := Mock(wraps=_place))
+    monkeypatch.setattr("dfs.rules.namespace.locks._place", place := Mock(wraps=_place))
     assert with_lock(held, wanted) == (*held, wanted)
     assert 0 < place.call_count < 20

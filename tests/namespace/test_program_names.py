@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from itertools import product
 
-from dfs.drive.names import is_scratch_name_of
-from dfs.namespace import saves
-from dfs.namespace._program_names import document_of, role_of
+from dfs.remote.drive.names import is_scratch_name_of
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.program_names import document_of, role_of
 from tests.support.saves import DOCUMENT, SAVES
 
 # Masters of two releases have to agree on these (C7).

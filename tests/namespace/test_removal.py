@@ -12,8 +12,8 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import key
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import key
 from master import tables as names
 from master.state import queries
 from master.state.commands import AdjustInode, ReapOrphans

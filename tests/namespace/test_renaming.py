@@ -7,7 +7,7 @@ import pytest
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, Rename, RenameFlags
-from dfs.namespace import queries as namespace
+from dfs.rules.namespace import queries as namespace
 from master.state import queries
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver

@@ -18,11 +18,11 @@ from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.operations import CommitWrite, Operation
 from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule
-from dfs.namespace import extents
-from dfs.namespace.operations import RULES
-from dfs.namespace.records import Inode, key, key_number, new_root
-from dfs.namespace.rows import Changes, Rows, write
-from dfs.namespace.tables import INODES, ROW_TABLES, Tables
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.records import Inode, key, key_number, new_root
+from dfs.rules.namespace.rows import Changes, Rows, write
+from dfs.rules.namespace.tables import INODES, ROW_TABLES, Tables
 from dfs.runtime.real import RealEnv
 from master.state import commands, trash
 from master.store import Store

@@ -11,7 +11,7 @@ from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import MakeNode, RemoveXattr, SetXattr, XattrFlags
-from dfs.namespace import queries as namespace
+from dfs.rules.namespace import queries as namespace
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver, error_name
 

@@ -40,7 +40,9 @@ def servers_reload_with_what_the_package_depends_on(machine: Machine) -> None:
 
 def a_mount_outlives_an_upgrade_and_its_process(machine: Machine) -> None:
     machine.do("dpkg --install dfs_*.deb; grep hello /mnt/dfs/first")
-    described = "from fuse.mountpoints import describe; print(describe('/mnt/dfs')['pid'])"
+    described = (
+        "from fuse.lifecycle.mountpoints import describe; print(describe('/mnt/dfs')['pid'])"
+    )
     machine.do(f"""
         kill -9 $(/usr/lib/dfs/bin/python3 -c "{described}")
         until grep hello /mnt/dfs/first; do sleep 0.1; done

@@ -70,7 +70,7 @@ def test_the_source_distribution_has_documentation_and_packaging(
         names = {name.partition("/")[2] for name in archive.getnames()}
     assert names >= PAGES
     assert {"fuse/_calls.c", "packaging/build", "packaging/debian/control"} <= names
-    assert {"dfs/rpc/_lanes/lane.h", "fuse/_lanes/answers.h"} <= names
+    assert {"dfs/net/rpc/lanes/lane.h", "fuse/lanes/answers.h"} <= names
     assert "packaging/editor/package-lock.json" in names
 
 

@@ -45,7 +45,7 @@ test -f /usr/share/man/man1/dfs-mount.1.gz
 test -x /sbin/umount.fuse.dfs
 test -f /usr/share/bash-completion/completions/dfs
 /usr/lib/dfs/bin/python3 -c 'import fuse._calls, fuse._runs, master.server, chunkserver.server'
-/usr/lib/dfs/bin/python3 -c 'import chunkserver._lanes.compiled, fuse._lanes._native'
+/usr/lib/dfs/bin/python3 -c 'import chunkserver.lanes.compiled, fuse.lanes._native'
 /usr/lib/dfs/bin/python3 -c 'import dfs.gateway.s3.process, dfs.gateway.web.process'
 /usr/lib/dfs/bin/python3 -c 'import PIL.Image, PIL._webp'
 units="master master@1 chunkserver chunkserver@1 mirror@1 s3 web notify linger mount@mnt-dfs"

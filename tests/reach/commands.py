@@ -10,8 +10,8 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from dfs.crypt import marks
-from dfs.namespace.shard_inodes import shard_of
+from dfs.remote.crypt import marks
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.reach.declarations import (
     EMPTIES,
     NAMES,

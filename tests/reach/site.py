@@ -25,8 +25,8 @@ from click.testing import CliRunner
 from dfs.admin import volumes
 from dfs.cli import main
 from dfs.cli.target import CommandSession, Target
-from dfs.crypt import marks
 from dfs.gateway.s3.store.buckets import Buckets
+from dfs.remote.crypt import marks
 from tests.local.driver import Local
 
 HOME, PASSWORD = "/ann", "a long enough password"

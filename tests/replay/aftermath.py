@@ -12,9 +12,9 @@ from dfs.client.rows.cache import HeldRows
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
-from dfs.namespace.records import Inode, key
-from dfs.namespace.tables import INODES
-from master.state import quota_use
+from dfs.rules.namespace.records import Inode, key
+from dfs.rules.namespace.tables import INODES
+from master.state.quotas import quota_use
 from tests.replay import rig
 from tests.replay.rig import ANN, BOB
 from tests.replay.scenes import (
@@ -85,7 +85,7 @@ async def a_synchronous_mount_answers_no_change_that_is_left_out(s):
 
 @scene()
 async def a_program_that_has_lost_a_lock_changes_nothing_until_it_releases_it(s):
-    def admit(caller):  # as `fuse.locks` does, which also knows the caller's process
+    def admit(caller):  # as `fuse.handlers.locks` does, which also knows the caller's process
         if caller == ANN and s.ann.locking.forfeited():
             raise Failure(Code.NO_SESSION, "the lock is lost", errno=errno.EIO)
 

@@ -11,7 +11,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.credentials import RevokeCredential
 from dfs.messages.mirror import Demote, Promote
 from dfs.messages.sessions import DropSession
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.storage_classes import key_of
 from tests.erasure.rig import Site, marked
 from tests.mirror import sites
 from tests.replay import rig

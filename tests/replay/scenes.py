@@ -12,7 +12,7 @@ from itertools import count
 import pytest
 import trio
 
-from dfs.admin import service_health
+from dfs.admin.health import service_health
 from dfs.client import snapshots
 from dfs.client.replay.repetition import Repetition
 from dfs.client.replay.rescue import REPORT

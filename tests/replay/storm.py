@@ -138,7 +138,7 @@ class Storm:
             await program.close(mount)
 
         async with rig.mounted(env, self.config, **self.limits) as client:
-            client.locking.publish = client.commit_all  # as `fuse.locks` does
+            client.locking.publish = client.commit_all  # as `fuse.handlers.locks` does
             async with trio.open_nursery() as nursery:
                 for program in self.programs:
                     nursery.start_soon(run, program)

@@ -17,7 +17,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from dfs.errors import FREEING_S
-from dfs.upgrade.levels import REMAINS
+from dfs.rules.levels import REMAINS
 from tests.stored.cluster import facts, fill
 from tests.waiting import until
 from tests.whole.earlier import Cluster, source_of

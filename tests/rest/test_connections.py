@@ -12,7 +12,7 @@ import trio
 
 from dfs.cli import main
 from dfs.errors import Code, Failure
-from dfs.rest import RestClient
+from dfs.remote.rest import RestClient
 from tests.support.certificates import make_certificate
 from tests.support.forward_proxy import clear_proxy_variables, forward_proxy
 

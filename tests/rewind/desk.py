@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import stat
 
-from dfs._rewind.by_person import Suspect
-from dfs._rewind.folder import Folder
-from dfs._rewind.rewind import Rewind, Target
 from dfs.client.tree import Tree
 from dfs.errors import Failure
-from dfs.files._walk import Walk
+from dfs.files.rewind.by_person import Suspect
+from dfs.files.rewind.folder import Folder
+from dfs.files.rewind.rewind import Rewind, Target
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
+from dfs.files.walk import Walk
 from dfs.gateway.accounts.accounts import Accounts
-from dfs.gateway.web._rewind_records import GatewayRecords
+from dfs.gateway.web.rewind_records import GatewayRecords
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Credentials
 

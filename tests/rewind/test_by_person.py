@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from dfs._rewind.nodes import Reason, Remainder
-from dfs._rewind.stories import path_bytes
-from dfs._rewind.summary import text_of
 from dfs.admin import audit_settings
-from dfs.audit.records import path_text
+from dfs.files.audit.records import path_text
 from dfs.files.identities import IdentityFinder
+from dfs.files.rewind.nodes import Reason, Remainder
+from dfs.files.rewind.stories import path_bytes
+from dfs.files.rewind.summary import text_of
 from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
-from dfs.moves import steps
+from dfs.volume_moves import steps
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips
 from tests.shards import rig as of_shards
 from tests.shards.rig import refusal

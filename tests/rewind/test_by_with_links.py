@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs._rewind.nodes import Reason
+from dfs.files.rewind.nodes import Reason
 from dfs.messages.common import ROOT
 from tests.rewind.desk import ANN, BOB, Desk, skips
 from tests.support.audit_trail import turn_on

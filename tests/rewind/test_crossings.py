@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dfs._rewind.nodes import Reason
 from dfs.client import classes
 from dfs.files import from_snapshot
+from dfs.files.rewind.nodes import Reason
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
 from dfs.gateway.common.ancestors import AncestryFinder
@@ -13,7 +13,7 @@ from dfs.gateway.common.rights import Node, Right
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep
 from dfs.messages.trash import EmptyTrash
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips
 from tests.shards import rig as of_shards
 from tests.shards.rig import refusal

@@ -8,17 +8,17 @@ from random import Random
 
 import pytest
 
-from dfs._rewind import checks
-from dfs._rewind.applying import Applying
-from dfs._rewind.exposure import Exposure
-from dfs._rewind.nodes import Reason
-from dfs._rewind.readers import Gate, Readers
 from dfs.errors import Code, Failure, ignoring
+from dfs.files.rewind import checks
+from dfs.files.rewind.applying import Applying
+from dfs.files.rewind.exposure import Exposure
+from dfs.files.rewind.nodes import Reason
+from dfs.files.rewind.readers import Gate, Readers
 from dfs.files.user_files import Files
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Credentials
-from dfs.namespace import acls
-from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
 from tests.rewind.desk import ANN, BOB, TEAM, Desk, changes, skips
 from tests.support.audit_trail import turn_on
 from tests.support.sim_snapshots import take

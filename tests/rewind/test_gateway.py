@@ -13,9 +13,9 @@ from dfs.gateway.web import routes
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import EmptyTrash
-from dfs.sync import messages
+from dfs.remote.sync_protocol import messages
 from master.erasure.service import ErasureService
-from master.history._mass_changes import service
+from master.history.mass_changes import service
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, on_site
 from tests.master.history.expiring import first_alert
 from tests.rewind.desk import Desk

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 import trio
 
-from dfs._rewind.nodes import Remainder
 from dfs.errors import Code, ignoring
+from dfs.files.rewind.nodes import Remainder
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, RenameFlags
 from dfs.messages.trash import EmptyTrash

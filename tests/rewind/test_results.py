@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import json
 
-from dfs._rewind.nodes import Reason, Remainder
-from dfs._rewind.rewind import Rewind
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
+from dfs.files.rewind.nodes import Reason, Remainder
+from dfs.files.rewind.rewind import Rewind
 from dfs.files.trees import Progress
 from dfs.messages.common import ROOT
 from dfs.messages.operations import QuotaState, RemoveXattr, SetQuota
-from dfs.namespace._rewinding import CAPABILITY, SAMBA_ACL
-from dfs.namespace.flags import NO_DUMP
-from dfs.namespace.rights import S3_RECORD
+from dfs.rules.namespace.flags import NO_DUMP
+from dfs.rules.namespace.rewinding import CAPABILITY, SAMBA_ACL
+from dfs.rules.namespace.rights import S3_RECORD
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips, warnings
 from tests.shards.rig import refusal
 from tests.support.audit_trail import turn_on

@@ -1,30 +1,30 @@
-"""The rules of `dfs._rewind`, and the refusals. Each edit must make its case fail."""
+"""The rules of `dfs.files.rewind`, and the refusals. Each edit must make its case fail."""
 
 from __future__ import annotations
 
 import pytest
 
-from dfs._rewind import checks, folder, rewind, sides, to_snapshot
-from dfs._rewind.applying import Applying
-from dfs._rewind.inquiry import Inquiry
-from dfs._rewind.nodes import Reason, Remainder
-from dfs._rewind.rewind import Rewind
 from dfs.client import classes, snapshots
 from dfs.client.trash import TrashCan
-from dfs.crypt import marks
 from dfs.files import from_snapshot
+from dfs.files.rewind import checks, folder, rewind, sides, to_snapshot
+from dfs.files.rewind.applying import Applying
+from dfs.files.rewind.inquiry import Inquiry
+from dfs.files.rewind.nodes import Reason, Remainder
+from dfs.files.rewind.rewind import Rewind
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
-from dfs.messages._rewind import ListDifferences
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, QuotaState, SetQuota
+from dfs.messages.rewind import ListDifferences
 from dfs.messages.trash import EmptyTrash
-from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.records import key
-from dfs.namespace.tables import DENTRIES
-from master.history import _fates
+from dfs.remote.crypt import marks
+from dfs.rules.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import DENTRIES
+from master.history import fates
 from master.history.snapshots import diff
-from master.state import past
+from master.state.snapshots import past
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips, warnings
 from tests.shards import rig as of_shards
 from tests.shards.rig import refusal
@@ -47,7 +47,7 @@ async def handles(desk, path):
     ]
 
 
-@case(constants=((diff, "PAGE", 3), (_fates, "CHUNKS_MAX", 1)))
+@case(constants=((diff, "PAGE", 3), (fates, "CHUNKS_MAX", 1)))
 async def test_a_colleague_undoes_the_bad_day_without_copying_chunks(rig: Rig):
     ann, bob, _ = desks(rig)
     await ann.mkdir("d", "d/e")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs._rewind.nodes import Remainder
+from dfs.files.rewind.nodes import Remainder
 from dfs.files.trees import Progress
 from dfs.messages.common import ROOT
 from dfs.messages.operations import QuotaState, SetQuota

@@ -1,6 +1,6 @@
 /* A module for tests: a lane that echoes each `Ask` with an odd number, and `verified_range`. */
-#include "dfs/rpc/_lanes/lane.h"
-#include "fuse/_lanes/answers.h"
+#include "dfs/net/rpc/lanes/lane.h"
+#include "fuse/lanes/answers.h"
 
 enum { ASK = 218 };
 

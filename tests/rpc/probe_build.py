@@ -7,14 +7,14 @@ import sysconfig
 
 from tests.house import ROOT
 
-ANSWERS = ROOT / "fuse/_lanes/answers.c"
+ANSWERS = ROOT / "fuse/lanes/answers.c"
 
 
 def build_probe(folder, answers=ANSWERS):
     built = folder / "lane_probe.so"
     flags = ["-shared", "-fPIC", "-Og", *os.environ.get("CFLAGS", "").split()]
     includes = [f"-I{path}" for path in (ROOT, ANSWERS.parent, sysconfig.get_path("include"))]
-    sources = [ROOT / "tests/rpc/lane_probe.c", ROOT / "dfs/rpc/_lanes/lane.c", answers]
+    sources = [ROOT / "tests/rpc/lane_probe.c", ROOT / "dfs/net/rpc/lanes/lane.c", answers]
     command = ["cc", *flags, *includes, *sources, "-lcrypto", "-lxxhash", "-lzstd", "-o", built]
     subprocess.run(command, check=True)
     spec = importlib.util.spec_from_file_location("lane_probe", built)

@@ -11,10 +11,10 @@ from functools import partial
 import trio
 
 from dfs.config import Rpc
-from dfs.rpc import Connection, Endpoint, Handlers, Identity, connect, frame, serve
-from dfs.rpc.codec import Message
-from dfs.rpc.handshake import admit, greet
-from dfs.rpc.inbox import Inbox
+from dfs.net.rpc import Connection, Endpoint, Handlers, Identity, connect, frame, serve
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.handshake import admit, greet
+from dfs.net.rpc.inbox import Inbox
 from dfs.runtime import Env, Stream
 from dfs.runtime.network import Buffer, send_all
 from dfs.runtime.real import RealEnv, scheduler
@@ -182,7 +182,7 @@ async def read_to_end(stream: Stream) -> bytes:
 
 
 class Lines(logging.Handler):
-    """The warnings and errors of dfs.rpc while `watching`."""
+    """The warnings and errors of dfs.net.rpc while `watching`."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
@@ -194,9 +194,9 @@ class Lines(logging.Handler):
 
 @contextmanager
 def watching() -> Iterator[list[str]]:
-    """The log lines (WARNING and above) that dfs.rpc writes meanwhile."""
+    """The log lines (WARNING and above) that dfs.net.rpc writes meanwhile."""
     handler = Lines()
-    logger = logging.getLogger("dfs.rpc")
+    logger = logging.getLogger("dfs.net.rpc")
     logger.addHandler(handler)
     try:
         yield handler.lines

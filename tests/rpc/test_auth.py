@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.errors import Code, Failure
-from dfs.rpc import auth, codec
-from dfs.rpc.auth import Acceptor, Challenge, Dialer, Hello, Proof
-from dfs.rpc.identity import Identity
+from dfs.net.rpc import auth, codec
+from dfs.net.rpc.auth import Acceptor, Challenge, Dialer, Hello, Proof
+from dfs.net.rpc.identity import Identity
 
 KEY = b"the cluster's key"
 CLIENT = Identity("client", 7, "")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 
-from dfs.rpc.buffers import BufferPool
+from dfs.net.rpc.buffers import BufferPool
 
 MIB = 1 << 20
 

@@ -10,8 +10,8 @@ import trio
 import trio.testing
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Handlers, Pool, Reply, Request, codec
-from dfs.rpc.frame import Kind
+from dfs.net.rpc import Connection, Handlers, Pool, Reply, Request, codec
+from dfs.net.rpc.frame import Kind
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import (
     SOON_S,

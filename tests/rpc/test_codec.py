@@ -24,12 +24,12 @@ from dfs.messages.common import Attributes, Credentials, Done
 from dfs.messages.metadata import Borrowed, ChunkLocation, Numbered, OpenSession, Submit
 from dfs.messages.operations import Create, SetAttributes
 from dfs.messages.rows import Changing
-from dfs.rpc import codec
-from dfs.rpc.codec import Message
+from dfs.net.rpc import codec
+from dfs.net.rpc.codec import Message
 
 for _module in pkgutil.iter_modules(dfs.messages.__path__):
     importlib.import_module(f"dfs.messages.{_module.name}")
-for _name in ("master.state.commands", "dfs.rpc"):
+for _name in ("master.state.commands", "dfs.net.rpc"):
     importlib.import_module(_name)
 
 CLASSES = Message.__subclasses__()

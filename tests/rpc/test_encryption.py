@@ -13,10 +13,10 @@ import pytest
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Endpoint, Handlers, Identity, Pool, Reply, auth, codec, connect, serve
-from dfs.rpc.frame import Kind
-from dfs.rpc.inbox import Inbox
-from dfs.rpc.tls_contexts import Encryption
+from dfs.net.rpc import Endpoint, Handlers, Identity, Pool, Reply, auth, codec, connect, serve
+from dfs.net.rpc.frame import Kind
+from dfs.net.rpc.inbox import Inbox
+from dfs.net.rpc.tls_contexts import Encryption
 from dfs.runtime import Stream
 from dfs.runtime.tls import TlsStream
 from tests.conftest import ExpectedLogs

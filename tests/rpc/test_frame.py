@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.errors import Code, Failure
-from dfs.rpc import frame
-from dfs.rpc.frame import FrameLimits, Kind, Prefix
-from dfs.rpc.inbox import Inbox
+from dfs.net.rpc import frame
+from dfs.net.rpc.frame import FrameLimits, Kind, Prefix
+from dfs.net.rpc.inbox import Inbox
 from dfs.runtime import Buffer
 
 LIMITS = FrameLimits(header_bytes=1000, payload_bytes=100_000)

@@ -10,9 +10,9 @@ import trio
 from trio.testing import assert_no_checkpoints, wait_all_tasks_blocked
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, codec
-from dfs.rpc.frame import Kind
-from dfs.rpc.inbox import Inbox
+from dfs.net.rpc import Connection, codec
+from dfs.net.rpc.frame import Kind
+from dfs.net.rpc.inbox import Inbox
 from dfs.runtime import Stream
 from tests.rpc.stage import (
     SOON_S,

@@ -10,8 +10,8 @@ import trio
 
 from dfs.config.key_file import Keyring, fingerprint
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Endpoint, Identity, Pool, Request, connect, serve
-from dfs.rpc.key_report import GetKeys, Keys, key_handlers
+from dfs.net.rpc import Connection, Endpoint, Identity, Pool, Request, connect, serve
+from dfs.net.rpc.key_report import GetKeys, Keys, key_handlers
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import SOON_S, Ask, Stage, Told, limits, simulated_stage
 

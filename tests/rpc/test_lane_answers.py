@@ -1,4 +1,4 @@
-"""`fuse/_lanes/answers.c` returns the right bytes or none, whatever happens to an answer (C5)."""
+"""`fuse/lanes/answers.c` returns the right bytes or none, whatever happens to an answer (C5)."""
 
 import hashlib
 import os
@@ -11,15 +11,15 @@ import pytest
 from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
-from dfs.chunk import segments
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.batched_reads import _decode
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ChunkRanges, RangeData
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc import codec
-from dfs.rpc.problem import to_problem
+from dfs.net.rpc import codec
+from dfs.net.rpc.problem import to_problem
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.checksums import piece_checksums
 from tests.rpc.probe_build import ANSWERS, build_probe
 
 FUZZ_SEEDS = int(os.environ.get("DFS_FUZZ_SEEDS", "300"))

@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Reply, codec, connect, serve
-from dfs.rpc.frame import Kind
+from dfs.net.rpc import Reply, codec, connect, serve
+from dfs.net.rpc.frame import Kind
 from dfs.runtime.network import recv_exactly, send_all
-from dfs.runtime.real._lane import open_compiled
+from dfs.runtime.real.lane import open_compiled
 from dfs.runtime.real.network import RealStream
 from tests.rpc.stage import (
     LIMITS,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.rpc.liveness import Liveness, Verdict
+from dfs.net.rpc.liveness import Liveness, Verdict
 
 ASK, FINE, GONE = Verdict.ASK, Verdict.FINE, Verdict.GONE
 

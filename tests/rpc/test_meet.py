@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Endpoint, Handlers, Identity, connect, meet
+from dfs.net.rpc import Connection, Endpoint, Handlers, Identity, connect, meet
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import LIMITS, OTHER_KEY, SOON_S, Ask, Meeting, Stage, Told, limits, meeting
 
@@ -17,7 +17,7 @@ HANDLERS: Handlers = {Ask: lambda request: Told(request.message.number)}
 def test_a_visit_tells_who_is_there_and_leaves_no_line(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level(logging.INFO, "dfs.rpc")
+    caplog.set_level(logging.INFO, "dfs.net.rpc")
 
     async def main(stage: Stage) -> None:
         async with meeting(stage, HANDLERS) as met:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Handlers, Reply, Request, connect, serve
-from dfs.rpc.meter import Meter
+from dfs.net.rpc import Handlers, Reply, Request, connect, serve
+from dfs.net.rpc.meter import Meter
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import SOON_S, Ask, Stage, Told
 

@@ -14,10 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Reply, Request, codec, frame
-from dfs.rpc.frame import Kind
-from dfs.rpc.inbox import Inbox
-from dfs.rpc.outbox import Outbox
+from dfs.net.rpc import Connection, Reply, Request, codec, frame
+from dfs.net.rpc.frame import Kind
+from dfs.net.rpc.inbox import Inbox
+from dfs.net.rpc.outbox import Outbox
 from dfs.runtime import Buffer, Stream
 from tests.rpc.stage import (
     LIMITS,

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Pool, Request
+from dfs.net.rpc import Connection, Pool, Request
 from tests.rpc.stage import SOON_S, Ask, Stage, Told, limits, meeting, simulated_stage
 from tests.support.rpc_gate import Gate
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Backoff
-from dfs.rpc.retry import retry
+from dfs.net.rpc import Backoff
+from dfs.net.rpc.retry import retry
 from tests.rpc.stage import Stage, limits, simulated_stage
 
 LIMITS = limits(retry_first_s=0.1, retry_max_s=0.5)

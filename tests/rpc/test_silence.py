@@ -1,4 +1,4 @@
-"""How long calls that name a `silence_s` are waited for (`dfs.rpc.calls` has the rule)."""
+"""How long calls that name a `silence_s` are waited for (`dfs.net.rpc.calls` has the rule)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import trio
 
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Pool, Request
+from dfs.net.rpc import Connection, Pool, Request
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import Ask, Stage, Told, meeting
 from tests.simulation.mutants.directed_runs import names_in

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Handlers, auth, codec, frame
-from dfs.rpc.frame import Kind
-from dfs.rpc.inbox import Inbox
+from dfs.net.rpc import Connection, Handlers, auth, codec, frame
+from dfs.net.rpc.frame import Kind
+from dfs.net.rpc.inbox import Inbox
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import (
     KEY,

@@ -12,7 +12,7 @@ import pytest
 
 from dfs.daemon import mountinfo
 from dfs.runtime.disk import DeviceActivity
-from dfs.runtime.real import RealDisk, _devices
+from dfs.runtime.real import RealDisk, devices
 from tests.crash import power
 
 # Reads, writes, in flight, busy time, discards and flushes, as in Documentation/block/stat.rst.
@@ -26,17 +26,17 @@ def add_device(directory: Path) -> None:
 
 def test_discards_count_as_requests_and_have_their_own_time(tmp_path: Path) -> None:
     add_device(tmp_path / "dev/block/8:1")
-    found = _devices.activity(f"boot:{os.makedev(8, 1):x}", str(tmp_path))
+    found = devices.activity(f"boot:{os.makedev(8, 1):x}", str(tmp_path))
     assert found == DeviceActivity(34, 240 * 512, busy_s=3, in_flight=1, discard_s=2.5)
 
 
 def test_a_btrfs_has_the_sums_of_its_devices(tmp_path: Path) -> None:
     for name in ("sda", "dm-3"):
         add_device(tmp_path / "fs/btrfs/12-34/devices" / name)
-    found = _devices.activity("boot:btrfs-12-34", str(tmp_path))
+    found = devices.activity("boot:btrfs-12-34", str(tmp_path))
     assert found == DeviceActivity(68, 480 * 512, busy_s=6, in_flight=2, discard_s=5)
     for without in ("boot:btrfs-56", "boot:zfs-tank", "boot:2a", ""):
-        assert _devices.activity(without, str(tmp_path)) is None
+        assert devices.activity(without, str(tmp_path)) is None
 
 
 def test_the_datasets_of_a_zfs_pool_have_one_name(tmp_path, monkeypatch):
@@ -44,7 +44,7 @@ def test_the_datasets_of_a_zfs_pool_have_one_name(tmp_path, monkeypatch):
     lines = (f"1 1 0:{minor} / /{minor} rw - {source} rw\n" for minor, source in sources.items())
     (table := tmp_path / "mountinfo").write_text("".join(lines))
     monkeypatch.setattr(mountinfo, "_MOUNTINFO", str(table))
-    names = _devices.StorageNames()
+    names = devices.StorageNames()
     found = [
         names.name_of(str(tmp_path), device=minor, file_system_id=1) for minor in range(50, 55)
     ]
@@ -55,7 +55,7 @@ def test_the_mount_table_is_read_once_for_a_device_that_it_lacks(tmp_path, monke
     """As in a chroot. A master measures its free space for every new name."""
     (table := tmp_path / "mountinfo").write_text("")
     monkeypatch.setattr(mountinfo, "_MOUNTINFO", str(table))
-    names = _devices.StorageNames()
+    names = devices.StorageNames()
     assert names.name_of("/proc", device=50, file_system_id=1) == "32"
     table.write_text("1 1 0:50 / /50 rw - zfs tank rw\n")
     assert names.name_of("/proc", device=50, file_system_id=1) == "32"

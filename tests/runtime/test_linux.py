@@ -16,7 +16,7 @@ import pytest
 
 from chunkserver.disk.sectors import read_around
 from dfs.layout import BLOCK_BYTES
-from dfs.rpc.tls_contexts import Encryption
+from dfs.net.rpc.tls_contexts import Encryption
 from dfs.runtime import linux
 from dfs.runtime.real import RealDisk
 from tests import house

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 import trio
 
-from dfs.rpc.tls_contexts import Encryption
+from dfs.net.rpc.tls_contexts import Encryption
 from dfs.runtime import Buffer, Env, Stream
 from dfs.runtime.network import recv_exactly, send_all
 from tests.runtime.tls_ends import encrypted, receive_as_rpc_does, send_as_rpc_does, wrapped

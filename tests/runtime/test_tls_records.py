@@ -12,7 +12,7 @@ import pytest
 import trio
 import trio.testing
 
-from dfs.rpc.tls_contexts import Encryption
+from dfs.net.rpc.tls_contexts import Encryption
 from dfs.runtime.network import recv_exactly, send_all
 from dfs.runtime.real import RealEnv
 from dfs.runtime.tls import RECORD_BYTES

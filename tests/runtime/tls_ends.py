@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from dfs.rpc.tls_contexts import Encryption, fingerprint_of
+from dfs.net.rpc.tls_contexts import Encryption, fingerprint_of
 from dfs.runtime import Stream
 from dfs.runtime.real.tls import WHY_NOT, CompiledTlsStream
 from dfs.runtime.tls import RECORD_BYTES, TlsStream

@@ -15,10 +15,10 @@ from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.trash import GetKeep, SetKeep
-from dfs.moves import leftovers, steps
-from dfs.moves.sides import Side
-from dfs.moves.steps import Mover
-from dfs.namespace import acls, flags
+from dfs.rules.namespace import acls, flags
+from dfs.volume_moves import leftovers, steps
+from dfs.volume_moves.sides import Side
+from dfs.volume_moves.steps import Mover
 from tests.gateway.s3.simulated import VERSIONED
 from tests.shards.gateways import listed, s3_on
 from tests.shards.rig import Rig, refusal

@@ -11,8 +11,8 @@ from typing import Any
 import trio
 
 from dfs.admin import credentials, volumes
-from dfs.admin.findings import Health
-from dfs.admin.shard_health import ask_shards, judge_shards
+from dfs.admin.health.findings import Health
+from dfs.admin.health.shard_health import ask_shards, judge_shards
 from dfs.cli.target import CommandSession
 from dfs.client import Client
 from dfs.client.masters.direct_queries import ask_all

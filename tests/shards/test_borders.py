@@ -8,8 +8,8 @@ from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, RemoveDirectory, Rename, SetAttributes, Unlink
-from dfs.moves import leftovers, steps
-from dfs.namespace.shard_inodes import numbers
+from dfs.rules.namespace.shard_inodes import numbers
+from dfs.volume_moves import leftovers, steps
 from tests.gateway.s3.inside import Inside
 from tests.gateway.s3.simulated import VERSIONED
 from tests.gateway.web.site import ANN, BOB, User

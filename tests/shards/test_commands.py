@@ -5,7 +5,7 @@ import json
 import pytest
 
 import dfs
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.shards.real import Sharded
 from tests.support.scenarios import content
 

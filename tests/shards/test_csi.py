@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from fuse.csi import messages as m
 from tests.csi.driver import MIB, NEEDS, Driver, pid_of, refused
 from tests.shards.real import Sharded

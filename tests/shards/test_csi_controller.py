@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from dfs.errors import Failure
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from fuse.csi import messages as m
 from fuse.csi.calls import Jobs, refusal_of
 from fuse.csi.controller import Controller

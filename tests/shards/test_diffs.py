@@ -4,7 +4,7 @@ from dfs.client import snapshots
 from dfs.client.shards import diffs
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, Unlink
-from dfs.moves import leftovers, steps
+from dfs.volume_moves import leftovers, steps
 from tests.shards.rig import Rig, case
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import put

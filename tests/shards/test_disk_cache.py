@@ -7,7 +7,7 @@ from dfs.client.shards.router import open_router
 from dfs.config import ClientLimits
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
-from dfs.moves import leftovers, steps
+from dfs.volume_moves import leftovers, steps
 from tests.shards.moving import after_hold
 from tests.shards.rig import Rig, case
 from tests.simulation.cluster import CACHE_DIR

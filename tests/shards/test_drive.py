@@ -9,14 +9,14 @@ import trio
 from msgspec import structs
 
 from dfs.admin import volumes
-from dfs.drive import api
 from dfs.gateway.web.sync import following, stamps
 from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
-from dfs.moves import steps
-from dfs.namespace.shard_inodes import shard_of
+from dfs.remote.drive import api
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.volume_moves import steps
 from tests.drive.devices import Device, in_turn, reasons, two_devices
 from tests.gateway.web.site import ANN, BOB
 from tests.shards.gateways import FILES, drives_of, restore, volume_of

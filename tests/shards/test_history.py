@@ -11,7 +11,7 @@ from dfs.client.tree import Tree
 from dfs.messages.classes import Returns, StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Unlink
-from dfs.moves import steps
+from dfs.volume_moves import steps
 from master.state import trash
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_shards

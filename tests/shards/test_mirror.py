@@ -18,10 +18,10 @@ from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Promote, Role
 from dfs.messages.shards import Hold
 from dfs.mirror import link
-from dfs.moves import steps
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
-from dfs.sync import messages
+from dfs.remote.sync_protocol import messages
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
+from dfs.volume_moves import steps
 from tests.drive.calls import post, stamp
 from tests.gateway.s3.inside import Inside
 from tests.gateway.web.site import ANN, BOB, User

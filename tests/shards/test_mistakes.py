@@ -11,8 +11,8 @@ from dfs.cli.operators import volume_moves
 from dfs.client.shards import places
 from dfs.client.shards.erasures import Erasing
 from dfs.messages.erasure import PlanErasure
-from dfs.moves import leftovers, steps
-from dfs.moves.sides import Side
+from dfs.volume_moves import leftovers, steps
+from dfs.volume_moves.sides import Side
 from tests.shards.moving import after_hold, before, fail
 from tests.shards.rig import Rig, case, refusal, session_of
 from tests.volumes.rig import put

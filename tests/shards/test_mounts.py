@@ -13,7 +13,7 @@ import pytest
 import urllib3
 
 from dfs import config
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.across.office import Person
 from tests.shards.real import Sharded
 from tests.support.scenarios import content

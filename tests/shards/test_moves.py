@@ -23,14 +23,14 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import SetKeep
-from dfs.moves import comparing, leftovers, steps
-from dfs.moves.copying import ShardCopier
-from dfs.namespace._vacated import VACATED
-from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.vacated import VACATED
+from dfs.volume_moves import comparing, leftovers, steps
+from dfs.volume_moves.copying import ShardCopier
 from master.erasure.removal import Removal
 from master.shards.holds import HoldService
-from master.state import volume_holds
+from master.state.volumes import volume_holds
 from tests.shards.gateways import restore
 from tests.shards.moving import LARGE, after_hold, before_hold, everything, fill
 from tests.shards.rig import AWAY, Rig, case, erase, names, refusal

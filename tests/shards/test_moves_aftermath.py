@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from dfs.admin import credentials
-from dfs.cli._warnings import warn_and_ask
 from dfs.cli.files.restore import Options, restore_paths
 from dfs.cli.operators import credential, volume_moves
-from dfs.client import _quota_trees, snapshots
+from dfs.cli.warnings import warn_and_ask
+from dfs.client import quota_trees, snapshots
 from dfs.client.paging import entries_of
 from dfs.client.shards import moves
 from dfs.client.trash import TrashCan
@@ -23,8 +23,8 @@ from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
 from dfs.messages.operations import TemporaryStep
 from dfs.messages.trash import GetKeep, SetKeep
-from dfs.moves import _retiring, leftovers, steps
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.volume_moves import leftovers, retiring, steps
 from tests.shards.gateways import restore
 from tests.shards.moving import before, fail
 from tests.shards.rig import AWAY, Rig, case, names, refusal, session_of, tenant
@@ -117,7 +117,7 @@ async def test_snapshots_that_need_a_shard_or_lack_one_are_named(rig: Rig):
     await take(await rig.client.client_in(0), b"part")
     missing = await snapshots.missing_shards(rig.client, await snapshots.listed(rig.client), print)
     assert missing == {b"whole": [], b"part": [1, 2]}
-    (warning,) = await _retiring.warnings(rig.client, 1)
+    (warning,) = await retiring.warnings(rig.client, 1)
     assert "in 1 snapshot, the latest whole" in warning
 
 
@@ -137,6 +137,6 @@ async def test_a_key_that_a_move_has_revoked_is_not_resumed_after_a_recovery(rig
 @case(logs=AWAY)
 async def test_a_move_leaves_the_temporary_quota_of_a_rename_behind(rig: Rig):
     tree = await mkdir(rig.client, rig.roots[1], b"tree")
-    await _quota_trees._take_step(rig.client, tree, TemporaryStep.BEGIN)
+    await quota_trees._take_step(rig.client, tree, TemporaryStep.BEGIN)
     moved = await steps.move(await rig.command(), b"/v/1", 2)
     assert (await rig.client.lookup(moved.target, b"tree")).quota == moved.target

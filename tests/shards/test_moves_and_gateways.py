@@ -19,18 +19,18 @@ from dfs.client.tree import Tree
 from dfs.gateway.common.history import History
 from dfs.gateway.search import process as search
 from dfs.gateway.search.embedded import Embedded
-from dfs.gateway.web.staged_backups import StagedBackups
+from dfs.gateway.web.sharing.staged_backups import StagedBackups
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.operations import Rename
-from dfs.moves import buckets, leftovers, steps, switching
-from dfs.moves.buckets import BucketMover
-from dfs.moves.copying import ShardCopier
-from dfs.moves.records import RecordMover
-from dfs.moves.steps import Mover
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import SNAPSHOTS
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import SNAPSHOTS
+from dfs.volume_moves import buckets, leftovers, steps, switching
+from dfs.volume_moves.buckets import BucketMover
+from dfs.volume_moves.copying import ShardCopier
+from dfs.volume_moves.records import RecordMover
+from dfs.volume_moves.steps import Mover
 from tests.drive.devices import decide, in_turn, two_devices
 from tests.gateway.s3.simulated import VERSIONED
 from tests.gateway.web.site import ANN, BOB, User

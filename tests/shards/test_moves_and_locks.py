@@ -4,11 +4,11 @@ from dfs.client import Client
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
-from dfs.moves import steps
-from dfs.moves._incremental import IncrementalCopy
-from dfs.moves.copying import Progress
-from dfs.moves.steps import Mover
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.volume_moves import steps
+from dfs.volume_moves.copying import Progress
+from dfs.volume_moves.incremental import IncrementalCopy
+from dfs.volume_moves.steps import Mover
 from master.locks.service import LockService
 from tests.shards.moving import before
 from tests.shards.rig import Rig, case, refusal

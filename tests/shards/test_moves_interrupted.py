@@ -7,11 +7,11 @@ from dfs.client.shards import moves
 from dfs.files.user_files import Files
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
-from dfs.moves import buckets, leftovers, steps, switching
-from dfs.moves.buckets import BucketMover
-from dfs.moves.records import RecordMover
-from dfs.moves.sides import Side
-from dfs.moves.steps import Mover
+from dfs.volume_moves import buckets, leftovers, steps, switching
+from dfs.volume_moves.buckets import BucketMover
+from dfs.volume_moves.records import RecordMover
+from dfs.volume_moves.sides import Side
+from dfs.volume_moves.steps import Mover
 from tests.shards.gateways import listed, restore
 from tests.shards.moving import before, count_versions, fail, move_until, with_versions
 from tests.shards.rig import AWAY, Rig, case, names, refusal

@@ -13,12 +13,12 @@ from dfs.client.shards.crossings import why_unusable
 from dfs.client.shards.moves import Stage
 from dfs.files.user_files import Files
 from dfs.messages.operations import RemoveDirectory
-from dfs.moves import leftovers, steps, switching
-from dfs.moves._incremental import IncrementalCopy
-from dfs.moves.buckets import BucketMover
-from dfs.moves.sides import Side
-from dfs.namespace.junctions import INCOMPLETE, MOVED
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.junctions import INCOMPLETE, MOVED
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.volume_moves import leftovers, steps, switching
+from dfs.volume_moves.buckets import BucketMover
+from dfs.volume_moves.incremental import IncrementalCopy
+from dfs.volume_moves.sides import Side
 from tests.shards.moving import before, count_versions, fail, interrupt, with_versions
 from tests.shards.rig import Rig, case, play, refusal
 from tests.support.sweeps import moments

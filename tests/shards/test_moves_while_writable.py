@@ -14,11 +14,11 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.trash import SetKeep
-from dfs.moves import _incremental, comparing, steps
-from dfs.moves._incremental import IncrementalCopy
-from dfs.moves.copying import Progress, ShardCopier
-from dfs.moves.sides import Side
-from dfs.namespace import acls, flags
+from dfs.rules.namespace import acls, flags
+from dfs.volume_moves import comparing, incremental, steps
+from dfs.volume_moves.copying import Progress, ShardCopier
+from dfs.volume_moves.incremental import IncrementalCopy
+from dfs.volume_moves.sides import Side
 from master.state import trash
 from tests.shards.gateways import with_unequal_classes
 from tests.shards.moving import ACL, LARGE, before, everything, fill
@@ -72,7 +72,7 @@ async def change_one_of_everything(rig: Rig, owner, step: str) -> None:
         await move_and_compare(rig, await rig.command())
 
 
-@case((_incremental._fingerprint, "clones=0", "clones=0, storage_class=0"))
+@case((incremental._fingerprint, "clones=0", "clones=0, storage_class=0"))
 async def test_changes_after_the_first_copy_arrive(rig: Rig):
     await change_one_of_everything(rig, Side, "hold")
 

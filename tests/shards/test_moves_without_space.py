@@ -5,10 +5,10 @@ from functools import partial
 import pytest
 
 from dfs.config import MasterLimits
-from dfs.moves import leftovers, steps
-from dfs.moves.buckets import BucketMover
-from dfs.moves.copying import ShardCopier
-from dfs.moves.steps import Mover
+from dfs.volume_moves import leftovers, steps
+from dfs.volume_moves.buckets import BucketMover
+from dfs.volume_moves.copying import ShardCopier
+from dfs.volume_moves.steps import Mover
 from tests.shards.moving import before, count_versions, everything, interrupt, with_versions
 from tests.shards.rig import AWAY, Rig, case, refusal
 from tests.support.scenarios import content

@@ -10,7 +10,7 @@ from dfs.admin import quota_trees, volumes
 from dfs.client import Client
 from dfs.client.feed import Follower
 from dfs.client.rows.dependent_caches import every
-from dfs.client.shards import _routing, crossings
+from dfs.client.shards import crossings, routing
 from dfs.client.shards.parts import ShardCaches
 from dfs.client.shards.router import ROUTED, Router
 from dfs.client.tree import Tree
@@ -18,9 +18,9 @@ from dfs.layout import LAST_SHARD, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.locks import Lock, LockKind
-from dfs.namespace import flags, shard_inodes
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import INODE_END, in_slot
+from dfs.rules.namespace import flags, shard_inodes
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import INODE_END, in_slot
 from tests.shards.rig import AWAY, Rig, case, names, play, refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
@@ -51,16 +51,16 @@ def test_the_router_has_thought_of_each_call_of_a_client():
 
 @case()
 async def test_each_request_to_a_leader_declares_its_routing(rig: Rig):
-    """A new one needs an entry in dfs/client/shards/_routing.py."""
+    """A new one needs an entry in dfs/client/shards/routing.py."""
     requests = {kind.__name__: kind for kind in rig.home.leadership()._handlers}
-    declared = [*_routing.BY_FIELD, *_routing.PER_SHARD, *_routing.UNROUTED]
+    declared = [*routing.BY_FIELD, *routing.PER_SHARD, *routing.UNROUTED]
     assert sorted(declared) == sorted(requests)
-    for name, path in _routing.BY_FIELD.items():
+    for name, path in routing.BY_FIELD.items():
         kind = requests[name]
         for field in path.split("."):
             kind = get_type_hints(kind)[field]
         assert kind is int, name
-    for name in _routing.PER_SHARD:
+    for name in routing.PER_SHARD:
         assert not {"inode", "directory"} & set(requests[name].__struct_fields__), name
 
 

@@ -18,7 +18,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.names import GetNames
 from dfs.messages.operations import RemoveDirectory, Rename, SetAttributes, Unlink
 from dfs.messages.trash import ListLost, ShowLost
-from master.state import name_index
+from master.state.files import name_index
 from master.state.trash import fates, records
 from master.tables import SETTINGS
 from tests.access import steps

@@ -7,16 +7,16 @@ from dfs.cli.operators.user import people_of
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
-from dfs.files._records.catalogue import KINDS, SHARES
-from dfs.files._records.schema import DOCUMENT_NAME, WHOLE, Copies
-from dfs.files._records.upkeep import Records
 from dfs.files.identities import IdentityFinder
+from dfs.files.records.catalogue import KINDS, SHARES
+from dfs.files.records.schema import DOCUMENT_NAME, WHOLE, Copies
+from dfs.files.records.upkeep import Records
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.shards import Shard
-from dfs.moves import _retiring, steps
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.volume_moves import retiring, steps
 from master.erasure.documents import Finder
 from tests.shards.rig import AWAY, Rig, case, erase, refusal, session_of
 from tests.support.short_waits import advance_wall_time
@@ -140,12 +140,12 @@ async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(
 @case(logs=AWAY)
 async def test_records_end_with_their_shard(rig: Rig):
     records = await add_samples(rig, rig.roots[1])
-    assert "has volumes" in await refusal(_retiring.remove(rig.client, 1))
-    assert "no shard 7" in await refusal(_retiring.remove(rig.client, 7))
+    assert "has volumes" in await refusal(retiring.remove(rig.client, 1))
+    assert "no shard 7" in await refusal(retiring.remove(rig.client, 7))
     await assert_gone(records, lambda _: False)
     await volumes.detach(rig, b"/v/1")
-    assert "1 detached volume" in (await _retiring.warnings(rig.client, 1))[-1]
-    await _retiring.remove(rig.client, 1)
+    assert "1 detached volume" in (await retiring.warnings(rig.client, 1))[-1]
+    await retiring.remove(rig.client, 1)
     await assert_gone(records, lambda _: True)
 
 
@@ -157,9 +157,9 @@ async def test_records_end_before_another_shard_takes_the_number_unless_it_is_re
     records = await add_samples(rig, rig.roots[1])
     addresses = tuple(rig.shards[1].masters.values())
     with patch.object(shards, "Shard", born_later):
-        assert "lack the state" in await refusal(_retiring.add(rig.client, 1, addresses))
+        assert "lack the state" in await refusal(retiring.add(rig.client, 1, addresses))
         await assert_gone(records, lambda _: False)
         await volumes.detach(rig, b"/v/1")
         with patch.object(shards, "PutShard", side_effect=Failure(Code.UNAVAILABLE, "cut off")):
-            assert "cut off" in await refusal(_retiring.add(rig.client, 1, addresses))
+            assert "cut off" in await refusal(retiring.add(rig.client, 1, addresses))
     await assert_gone(records, lambda _: True)

@@ -16,8 +16,8 @@ from dfs.errors import Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
-from dfs.namespace import shard_inodes
-from dfs.rpc import auth
+from dfs.net.rpc import auth
+from dfs.rules.namespace import shard_inodes
 from master.server import MasterServer
 from master.shards.service import ShardService
 from master.state import recovery

@@ -16,7 +16,7 @@ from dfs.gateway.s3.store.sections import Sections
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.operations import Rename
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.erasure.rig import files_of, marked
 from tests.gateway.s3.inside import USERS, Inside
 from tests.gateway.s3.simulated import VERSIONED

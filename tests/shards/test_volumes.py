@@ -5,14 +5,15 @@ from functools import partial
 
 import pytest
 
-from dfs.admin import junctions, placement, shard_health, volumes
+from dfs.admin import junctions, placement, volumes
+from dfs.admin.health import shard_health
 from dfs.admin.placement import Candidate
 from dfs.client.shards import places
 from dfs.errors import Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.shards import BindVolume
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from master.shards.service import ShardService
 from tests.shards.rig import AWAY, Rig, case, interrupted, names, play, refusal
 from tests.support import sim_shards

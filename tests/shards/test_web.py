@@ -14,16 +14,16 @@ from dfs.client.shards.volume_index import VolumeIndex
 from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
 from dfs.gateway.search import process
-from dfs.gateway.search._tags import IGNORE
 from dfs.gateway.search.embedded import Embedded
-from dfs.gateway.web import move_by_copy
+from dfs.gateway.search.tags import IGNORE
 from dfs.gateway.web.editing.saver import Saver
+from dfs.gateway.web.jobs import move_by_copy
 from dfs.gateway.web.uploads import Uploads
 from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.trash import ShowLost
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from master.state.trash import losses
 from tests.gateway.web.site import ANN, BOB, EVE, User
 from tests.shards.gateways import (

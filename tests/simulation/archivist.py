@@ -22,7 +22,6 @@ from itertools import cycle
 import trio
 from msgspec.structs import replace
 
-from dfs.chunk import item_sets
 from dfs.client import Client, classes, open_client, snapshots
 from dfs.errors import Failure
 from dfs.messages.classes import NEVER, StorageClass
@@ -30,10 +29,12 @@ from dfs.messages.common import ROOT
 from dfs.messages.mirror import EndMirror
 from dfs.messages.operations import RemoveDirectory, Unlink
 from dfs.messages.trash import EmptyTrash
-from dfs.namespace.records import key_number
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.chunk import item_sets
+from dfs.rules.namespace.records import key_number
+from dfs.rules.namespace.tables import EXTENTS
 from dfs.runtime import Env
-from master.state import packs, queries, storage_classes
+from master.state import queries
+from master.state.packs import pack_rows, storage_classes
 from master.tables import SETTINGS
 from tests.simulation import checks
 from tests.simulation.cluster import BUCKETS_DIR, KEYS_DIR
@@ -214,13 +215,13 @@ class Archivist:
     def _unfinished(self) -> str:
         """Return a pack that is not whole, or a body that the bucket lacks or should not have."""
         placing, needed = self._cluster.leadership().packs.placing, []
-        for number, _ in packs.after(self._tables):
-            pack = packs.find(self._tables, number)
+        for number, _ in pack_rows.after(self._tables):
+            pack = pack_rows.find(self._tables, number)
             if not placing.is_whole(number):
                 return f"{pack} is not whole"
             if pack.body.bucket:
                 needed += [f"{pack.body.number:016x}", f"{pack.body.number:016x}.label"]
-            for handle, items in packs.users(self._tables, number):
+            for handle, items in pack_rows.users(self._tables, number):
                 if items & ~item_sets.decode(pack.items):
                     return f"{pack} lacks items of chunk {handle:x}"
         found = [key.rpartition("/")[2] for key in self._stage.outside.objects]

@@ -34,7 +34,7 @@ from dfs.messages.scrubbing import (
     ScrubAction,
     ScrubStatus,
 )
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import CAPACITY_BYTES

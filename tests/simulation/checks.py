@@ -13,8 +13,8 @@ from itertools import islice
 from dfs.client import Client
 from dfs.errors import Failure
 from dfs.messages.checking import Severity
-from dfs.namespace.records import key_number
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.namespace.records import key_number
+from dfs.rules.namespace.tables import EXTENTS
 from tests.simulation.stage import Stage
 
 # Time after the last fault for settling, the grace of a dead server, and copies.

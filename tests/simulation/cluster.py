@@ -18,7 +18,7 @@ from dfs.config import Client as ClientConfig
 from dfs.errors import Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.metadata import ChunkLocation
-from dfs.namespace.records import key_number
+from dfs.rules.namespace.records import key_number
 from dfs.runtime import Env
 from master import tables as names
 from master.leadership import Leadership

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Any
 
 from chunkserver.packs.stored import StoredBodies
-from dfs.chunk import codes
-from dfs.chunk.bodies import BodyBuilder
-from dfs.rpc import Request
+from dfs.net.rpc import Request
+from dfs.rules.chunk import codes
+from dfs.rules.chunk.bodies import BodyBuilder
 from dfs.runtime.broadcast import Broadcast
 from master.packs.jobs import Job, Jobs
 from tests.simulation.taps import Taps

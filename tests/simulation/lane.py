@@ -1,4 +1,4 @@
-"""The twin of `dfs/rpc/_lanes/lane.c`: two tasks in place of the thread, on any stream.
+"""The twin of `dfs/net/rpc/lanes/lane.c`: two tasks in place of the thread, on any stream.
 
 A subclass implements `take`. Other tasks run wherever that awaits, as the event loop runs beside
 the real thread.
@@ -10,7 +10,7 @@ from typing import NamedTuple
 import trio
 
 from dfs.errors import Failure
-from dfs.rpc import frame
+from dfs.net.rpc import frame
 from dfs.runtime.network import send_all
 
 ANY_LENGTH = frame.FrameLimits(header_bytes=1 << 32, payload_bytes=1 << 32)

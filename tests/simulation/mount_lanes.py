@@ -1,4 +1,4 @@
-"""The twin of `fuse/_lanes/reads.c`, and a kernel that reads through it and the real `Granter`.
+"""The twin of `fuse/lanes/reads.c`, and a kernel that reads through it and the real `Granter`.
 
 Other tasks run between the arrival of an answer and its check, as they do beside a real thread.
 """
@@ -12,22 +12,22 @@ from typing import NamedTuple
 
 import trio
 
-from dfs.chunk import bitmaps
 from dfs.client import OpenFile
-from dfs.client._lanes import pool
-from dfs.client._lanes.carrier import ALL_INODES, READ_MAX_BYTES, Cause, Grant
-from dfs.client._lanes.granting import Granter, Read
-from dfs.client._lanes.meter import LaneMeter
-from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.client.chunks.batched_reads import _decode_all
+from dfs.client.chunks.hedging import LARGE_BYTES
 from dfs.client.chunks.local_reads import LocalReplicas
+from dfs.client.lanes import pool
+from dfs.client.lanes.carrier import ALL_INODES, READ_MAX_BYTES, Cause, Grant
+from dfs.client.lanes.granting import Granter, Read
+from dfs.client.lanes.meter import LaneMeter
+from dfs.daemon.metrics.instruments import Timings
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.metrics.instruments import Timings
-from dfs.rpc import codec
-from dfs.rpc.frame import Kind
+from dfs.net.rpc import codec
+from dfs.net.rpc.frame import Kind
+from dfs.rules.chunk import bitmaps
 from dfs.runtime.broadcast import Broadcast
 from tests.simulation.lane import Frame, TwinLane
 from tests.simulation.violations import Violation

@@ -9,7 +9,8 @@ the answer to its creation was lost, the number becomes known when the inode is 
 without names is removed or an orphan, depending on the master's reaping, so both answers are
 possible.
 
-The checks have the same order as in Linux and in `dfs.namespace`, since the first error counts.
+The checks have the same order as in Linux and in `dfs.rules.namespace`, since the first error
+counts.
 
 An answer is a tuple of `Shown`, one per inode, or None if there is nothing to show. `UNKNOWN` is
 the errno of an operation that was lost with its session: it has taken effect before its end, or

@@ -8,7 +8,7 @@ from contextlib import suppress
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from chunkserver.disk.format import DATA_OFFSET, valid_headers
-from dfs.chunk.segments import key_digest
+from dfs.rules.chunk.segments import key_digest
 from tests.simulation.world.disk import Media
 from tests.simulation.world.inode import PAGE_BYTES, Inode
 

@@ -18,7 +18,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import EndMirror
 from dfs.runtime.current import current_env
-from master.state import packs
+from master.state.packs import pack_rows
 from tests.mirror.sites import SimSite, Sites
 from tests.mirror.storm import Storm, use_small_steps
 from tests.simulation.archivist import CLASSES, ORDER_S
@@ -77,7 +77,7 @@ class SecondSite:
         await self._storm.verify()
         await self._storm.must_be_tidy(sites.b)
         reach["mirror.landings"] += sites.landings.count
-        reach["mirror.packs"] += len(list(packs.after(sites.b.tables)))
+        reach["mirror.packs"] += len(list(pack_rows.after(sites.b.tables)))
         reach.update(self._storm.reach)
         for node in (
             sites.a.link,

@@ -1,4 +1,4 @@
-"""The twin of the C in `chunkserver/_lanes`. It uses only what was published, never the store.
+"""The twin of the C in `chunkserver/lanes`. It uses only what was published, never the store.
 
 The event loop runs after a thread has found its sources, and again after it has read them.
 `tests/chunkserver/lanes` compares its answers with those of the C.
@@ -10,14 +10,14 @@ from operator import add
 
 import trio
 
-from chunkserver._lanes.engine import Counts, Kind
 from chunkserver.disk.block_table import BlockTable
 from chunkserver.disk.blocks import Blocks
+from chunkserver.lanes.engine import Counts, Kind
 from chunkserver.packs.reader import Item
 from chunkserver.packs.stored_ranges import StoredRange, _Range
 from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import ChunkRanges, RangeData, ReadChunks
-from dfs.rpc import codec, frame
+from dfs.net.rpc import codec, frame
 from tests.simulation.lane import Frame, TwinLane
 
 READ_MAX_BYTES = 1 << 20

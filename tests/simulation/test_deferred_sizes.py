@@ -14,8 +14,8 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from master.leases import size_recovery
 from master.leases.size_recovery import SizeRecovery
-from master.state import deferred_sizes
 from master.state.commands import KeepLost
+from master.state.files import deferred_sizes
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support import sim_recovery

@@ -17,7 +17,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, RemoveDirectory
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump
-from dfs.rpc import Reply, Request
+from dfs.net.rpc import Reply, Request
 from master.backup.actions import listed
 from master.backup.format import Reader
 from master.server import MasterServer

@@ -10,17 +10,17 @@ from functools import partial
 
 import pytest
 
-from dfs.admin import _durability
-from dfs.admin.health import judge
-from dfs.chunk._loss_model import loss_rate, nines
+from dfs.admin import durability
+from dfs.admin.health.assessment import judge
 from dfs.cli.operators import status_screen
 from dfs.client.masters.direct_queries import ask_all
 from dfs.config import MasterLimits
 from dfs.config.loader import from_table
 from dfs.daemon.reloading import take_over
 from dfs.layout import CHUNK_BYTES
-from master.chunks import _copysets, repair
-from master.chunks._repair_limits import RepairLimits
+from dfs.rules.chunk.loss_model import loss_rate, nines
+from master.chunks import copysets, repair
+from master.chunks.repair_limits import RepairLimits
 from master.chunks.repair_plan import (
     Copy,
     Shift,
@@ -152,8 +152,8 @@ def place_in_ranking(members, fleet) -> int:
     views, places = [fleet[id] for id in members], []
     for one in views:
         pair = [other for other in views if other is not one]
-        rivals = _copysets.apart(pair, list(fleet.values()))
-        places.append(_copysets._lowest(pair, rivals, SERVERS).index(one))
+        rivals = copysets.apart(pair, list(fleet.values()))
+        places.append(copysets._lowest(pair, rivals, SERVERS).index(one))
     return min(places)
 
 
@@ -162,7 +162,7 @@ def test_replacements_keep_chunks_on_copysets(tmp_path):
     new = cluster.replace_a_server()
     assert used_fraction(cluster.fleet[new]) > 0.3
     assert all(len({cluster.fleet[id].zone for id in chunk}) == 3 for chunk in cluster.chunks)
-    assert max(place_in_ranking(one, cluster.fleet) for one in cluster.sets()) <= _copysets.CHOICES
+    assert max(place_in_ranking(one, cluster.fleet) for one in cluster.sets()) <= copysets.CHOICES
 
 
 @pytest.mark.long(covered_by="test_replacements_keep_chunks_on_copysets")
@@ -182,9 +182,9 @@ def test_the_number_of_sets_stays_bounded():
 def test_a_set_lies_in_one_cell_and_on_different_machines(copies):
     servers, chance, cells = [view(id) for id in range(300)], random.Random(1), set()
     for _ in range(50):
-        members = _copysets.draw(servers, copies, len(servers), chance)
+        members = copysets.draw(servers, copies, len(servers), chance)
         assert len({member.machine for member in members}) == copies
-        (cell,) = {_copysets.cell_of(member.id, len(servers)) for member in members}
+        (cell,) = {copysets.cell_of(member.id, len(servers)) for member in members}
         cells.add(cell)
     assert len(cells) == 4
 
@@ -262,14 +262,14 @@ def test_status_estimates_durability_from_live_copies_and_pieces(tmp_path):
     async def scenario(p):
         ask = partial(ask_all, p.client.shared.env, p.client.shared.config, 3.0, repair=True)
         await p.write(b"f", random.Random(1).randbytes(70_000), sync=True)
-        replicated = _durability.of_shards([await ask()])
+        replicated = durability.of_shards([await ask()])
         assert not replicated.needs_replacement
         assert nines(replicated.chunk_loss) > 14
         await p.change(k=2, m=2)
         await p.apply()
         await p.use()
         answers = await ask()
-        coded = _durability.of_shards([answers])
+        coded = durability.of_shards([answers])
         (code,) = coded.codes
         assert code.pack_loss == pytest.approx(
             4 * loss_rate(3, coded.disk_repair_s, 0.02), rel=1e-6, abs=0
@@ -279,11 +279,11 @@ def test_status_estimates_durability_from_live_copies_and_pieces(tmp_path):
         assert f"{nines(code.pack_loss)} for a pack of class standard" in one
         two = status_screen.of_shards("sim", {0: answers, 1: answers}, judge(answers), 0)
         assert "9.4 for the cluster" in str(two)
-        assert _durability.of_shards([answers, []]) is None
+        assert durability.of_shards([answers, []]) is None
 
         p.world.crash("chunkserver-1")
         await p.world.clock.sleep(15)
-        degraded = _durability.of_shards([await ask()])
+        degraded = durability.of_shards([await ask()])
         assert degraded.needs_replacement
         assert [(code.pieces, nines(code.pack_loss)) for code in degraded.codes] == [(3, 5.1)]
 

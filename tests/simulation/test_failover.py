@@ -13,7 +13,7 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Registered, RegisterOpens
 from dfs.messages.operations import Create, MakeDirectory, Unlink
-from dfs.upgrade.levels import OURS
+from dfs.rules.levels import OURS
 from master.state import queries
 from master.state.commands import KeepLost
 from tests.conftest import ExpectedLogs

@@ -22,7 +22,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.feed import WAIT_S, GetChanges, TurnFeedOff
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename
 from master.history import feed as service
-from master.state import feed
+from master.state.activity import feed
 from master.tables import SETTINGS
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC, Knobs, SimCluster

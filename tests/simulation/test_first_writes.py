@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs.client import Client, OpenFile
-from dfs.client.chunks import _bases, _small_copies, _whole_blocks
+from dfs.client.chunks import bases, small_copies, whole_blocks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.errors import Code, Failure
@@ -26,7 +26,7 @@ from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import GetDataMap, ReadChunk, ReadTable, SyncChunk, WriteChunk
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, SetQuota
-from dfs.namespace import queries
+from dfs.rules.namespace import queries
 from dfs.runtime import Env
 from tests.client.doors import CHANGES
 from tests.client.scene import Scene, create, damage, play
@@ -161,7 +161,7 @@ def test_a_copy_that_one_replica_refuses_is_made_anew_along_the_chain(tmp_path: 
 
 def test_a_server_that_is_silent_to_a_copy_is_left_out_of_the_next(tmp_path: Path) -> None:
     async def body(old: Old) -> None:
-        doors, fan_out = old.s.doors, _small_copies.fan_out
+        doors, fan_out = old.s.doors, small_copies.fan_out
         silent: list[int] = []
 
         async def to_a_stuck_tail(shared: Any, target: Any, *rest: Any) -> Any:
@@ -170,7 +170,7 @@ def test_a_server_that_is_silent_to_a_copy_is_left_out_of_the_next(tmp_path: Pat
             return await fan_out(shared, target, *rest)
 
         with Taps() as taps:
-            taps.replace(_small_copies, "fan_out", to_a_stuck_tail)
+            taps.replace(small_copies, "fan_out", to_a_stuck_tail)
             began = old.s.clock.monotonic()
             await old.write(len(OLD))
         assert old.s.clock.monotonic() - began < 1.5 * old.client.shared.limits.data_timeout_s
@@ -301,14 +301,14 @@ def test_a_chunk_counts_as_durable_only_if_every_replica_is(tmp_path: Path) -> N
         await old.file.flush()
         [chunk] = (await old.client.chunk_map(old.file.inode, 0, 1)).chunks
         for replica in chunk.replicas:
-            assert await _bases.durable_shape(shared, chunk) is None
+            assert await bases.durable_shape(shared, chunk) is None
             sync = SyncChunk(chunk.handle, chunk.version, ())
             await shared.pool.call(replica.address, sync, timeout_s=1)
-        assert (await _bases.durable_shape(shared, chunk)).length_bytes == 7 * B
+        assert (await bases.durable_shape(shared, chunk)).length_bytes == 7 * B
         old.s.doors.stuck.append(old.s.servers[0])
-        assert await _bases.durable_shape(shared, chunk) is None
+        assert await bases.durable_shape(shared, chunk) is None
         old.s.doors.stuck.clear()
-        assert await _bases.durable_shape(shared, chunk) is None  # it is not waited for again
+        assert await bases.durable_shape(shared, chunk) is None  # it is not waited for again
 
     with_old_file(tmp_path, body)
 
@@ -348,7 +348,7 @@ def test_scattered_writes_are_divided_while_their_blocks_are_borrowed(tmp_path: 
             await old.check()
 
     with Taps() as taps:
-        taps.replace(_whole_blocks, "FILLED_MAX", 2)
+        taps.replace(whole_blocks, "FILLED_MAX", 2)
         with_old_file(tmp_path, body)
 
 
@@ -368,7 +368,7 @@ def test_a_late_part_of_a_divided_message_counts_no_block_twice(
         await old.write(5, B, 3 * B, 4 * B)
         assert old.committed().allocated_bytes == before
 
-    monkeypatch.setattr(_whole_blocks, "FILLED_MAX", 2)
+    monkeypatch.setattr(whole_blocks, "FILLED_MAX", 2)
     with_old_file(tmp_path, body)
 
 
@@ -385,7 +385,7 @@ def test_no_part_of_a_divided_message_has_the_end_of_the_file(tmp_path: Path) ->
         assert not any(isinstance(m, WriteChunk) and m.note for _, m in old.s.doors.asked)
 
     with Taps() as taps:
-        taps.replace(_whole_blocks, "FILLED_MAX", 2)
+        taps.replace(whole_blocks, "FILLED_MAX", 2)
         with_old_file(tmp_path, body)
 
 

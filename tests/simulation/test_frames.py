@@ -8,14 +8,14 @@ import pytest
 
 from chunkserver.packs import reader
 from chunkserver.packs.reader import Item
-from dfs.chunk import segments
-from dfs.chunk._framing import Framer
-from dfs.chunk.recipes import Recipe
 from dfs.client.chunks.batched_reads import _decode
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.framing import Framer
+from dfs.rules.chunk.recipes import Recipe
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.simulation.taps import Taps
 from tests.support.sim_packs import Packs, simulate

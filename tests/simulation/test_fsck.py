@@ -21,7 +21,7 @@ from dfs.messages.checking import FollowCheck, Severity, StartCheck
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory, Unlink
-from dfs.namespace.records import Inode, encode_blob, key
+from dfs.rules.namespace.records import Inode, encode_blob, key
 from master import tables as names
 from master.scanning.findings import Kind
 from master.state import queries

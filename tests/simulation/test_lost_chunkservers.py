@@ -17,8 +17,8 @@ from dfs.client import Client, OpenFile
 from dfs.messages.chunks import FenceSession
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes
-from dfs.rpc.codec import Message
-from dfs.rpc.service import Service
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.service import Service
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.mutants.directed_runs import check_fails

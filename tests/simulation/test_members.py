@@ -8,7 +8,7 @@ import pytest
 
 from dfs.client import Client
 from dfs.messages.cluster import AddMaster, RemoveMaster
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.levels import HIGHEST
 from master.raft import formats
 from master.store import META
 from tests.conftest import ExpectedLogs

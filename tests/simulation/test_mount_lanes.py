@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from chunkserver.data_path import DataPath
 from dfs.client import Client, OpenFile, snapshots
-from dfs.client._lanes import granting, pool, stream_speed
-from dfs.client.chunks._hedging import LARGE_BYTES
+from dfs.client.chunks.hedging import LARGE_BYTES
 from dfs.client.file.snapshot_file import SnapshotFile
+from dfs.client.lanes import granting, pool, stream_speed
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import RateLimits

@@ -14,8 +14,6 @@ import pytest
 import trio
 from msgspec import structs
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums, unpack_checksums
 from dfs.client import Client, OpenFile
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.overlays import choose_bases
@@ -30,7 +28,9 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import Borrowed, ChunkLocation
 from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, Unlink
 from dfs.messages.snapshots import RemoveSnapshot
-from dfs.namespace.records import key
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums, unpack_checksums
+from dfs.rules.namespace.records import key
 from dfs.runtime import Env
 from master.scanning.findings import Kind
 from master.state.commands import MendRecords, RecordChange

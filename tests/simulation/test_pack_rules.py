@@ -13,9 +13,6 @@ import pytest
 import trio
 
 from chunkserver.packs import reader
-from dfs.chunk import segments
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.recipes import Recipe
 from dfs.client import classes, snapshots
 from dfs.client.chunks.fetching import ChunkFetcher
 from dfs.client.prefetch import whole_chunks
@@ -30,11 +27,15 @@ from dfs.messages.packs import PackChunks, VerifyBodies
 from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from dfs.messages.snapshots import Schedule, SetSchedule
 from dfs.messages.trash import SetKeep
-from dfs.namespace.records import key2
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.recipes import Recipe
+from dfs.rules.namespace.records import key2
 from master.packs.jobs import Jobs
 from master.packs.upkeep import Upkeep
-from master.state import packing, queries
-from master.state.pack_commands import CommitPacked, CutTail, ReplaceBody
+from master.state import queries
+from master.state.packs import packing
+from master.state.packs.pack_commands import CommitPacked, CutTail, ReplaceBody
 from master.state.records import Chunk
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR, SYNC_CHUNKS

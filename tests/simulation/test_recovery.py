@@ -18,7 +18,7 @@ from dfs.messages.cluster import AddMaster, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered, Submit, SubmitDone
 from dfs.messages.operations import DropReplicas, MakeDirectory, Unlink
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from master.backup import actions as meta_work
 from master.backup import refounding, survivor
 from master.backup.format import Header, frames

@@ -11,21 +11,21 @@ import pytest
 import trio
 
 from chunkserver.disk import format as layout
-from chunkserver.disk._group_commit import GroupCommit, NewReplica
-from chunkserver.disk._header_index import SLOT_BYTES
-from chunkserver.disk._indexing import update_index
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.changes import Part
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import new_header
+from chunkserver.disk.group_commit import GroupCommit, NewReplica
+from chunkserver.disk.header_index import SLOT_BYTES
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.incoming import IncomingReplicas
+from chunkserver.disk.indexing import update_index
 from chunkserver.disk.store import Store
 from chunkserver.scrub import state as scrub_state
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState, WriteChunk
 from dfs.messages.scrubbing import ControlScrub, ScrubAction
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime import DiskSpace
 from tests.chunkserver.disk.stores import get, put, store_on
 from tests.client.scene import Scene, play

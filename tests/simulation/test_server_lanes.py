@@ -1,4 +1,4 @@
-"""The rules of `chunkserver._lanes`, on simulated chunkservers, and their mutants."""
+"""The rules of `chunkserver.lanes`, on simulated chunkservers, and their mutants."""
 
 import dataclasses
 import errno
@@ -7,19 +7,19 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from chunkserver._lanes.engine import Kind
 from chunkserver.disk.format import DATA_OFFSET
+from chunkserver.lanes.engine import Kind
 from chunkserver.packs.reader import PLACE_S
-from dfs.chunk.handles import BODY, PIECE
-from dfs.chunk.recipes import Recipe
 from dfs.config import Rpc
 from dfs.errors import Code
 from dfs.layout import BLOCK_BYTES
-from dfs.messages._health import STUCK_S
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.credentials import DRAIN_NS, LimitCredential, RateLimits, RevokeCredential
+from dfs.messages.health import STUCK_S
 from dfs.messages.load import GetLoad
+from dfs.rules.chunk.handles import BODY, PIECE
+from dfs.rules.chunk.recipes import Recipe
 from dfs.runtime.env import Usage
 from tests.chunkserver.cluster import simulated_site
 from tests.credentials.tenant import play, send

@@ -11,23 +11,24 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from chunkserver._next_links import NextLinks
 from chunkserver.disk.store import Store
+from chunkserver.writes.next_links import NextLinks
 from dfs.client.chunks import holes
 from dfs.client.chunks.write_batches import _IN_FLIGHT
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.messages._health import LINK_TEST_S, LinkTime
 from dfs.messages.chunks import ReadChunk, ReplicaState, WriteChunk
 from dfs.messages.cluster import DiskState
 from dfs.messages.common import ROOT
+from dfs.messages.health import LINK_TEST_S, LinkTime
 from dfs.messages.new_chunks import CreateChunks
 from dfs.messages.packs import DescribeReplicas
 from dfs.messages.snapshots import SyncFrozen
-from master._health.links import Fault, LinkTests, locate
-from master._health.verdicts import HOLD_MIN_S, Verdicts, outliers
 from master.chunks.resync_plan import Member, Patience, Wait, decide
-from master.state import chunkmap, queries
+from master.health.links import Fault, LinkTests, locate
+from master.health.verdicts import HOLD_MIN_S, Verdicts, outliers
+from master.state import queries
+from master.state.chunks import chunkmap
 from tests.chunkserver.cluster import cluster, simulated_site
 from tests.client.small_files import write_like_tar
 from tests.mistakes.site import at_site

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from chunkserver.fence import Fence
-from dfs.admin import master_health
+from chunkserver.writes.fence import Fence
+from dfs.admin.health import master_health
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import GetClusterStatus

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.client.chunks import _hedging
-from dfs.client.disk_cache import _health, updater
-from dfs.client.disk_cache._health import AVOID_MIN_S, BAD_READS, CacheHealth
+from dfs.client.chunks import hedging
+from dfs.client.disk_cache import health as disk_cache_health
+from dfs.client.disk_cache import updater
+from dfs.client.disk_cache.health import AVOID_MIN_S, BAD_READS, CacheHealth
 from dfs.client.metrics import ClientMetrics
 from dfs.client.prefetch import whole_chunks
 from dfs.messages.common import ROOT
@@ -146,7 +147,7 @@ async def test_hedges_that_do_not_help_have_a_budget(cluster: SimCluster, inode:
         for _ in range(15):
             nursery.start_soon(fetch_batch, client, inode)
         await cluster.world.clock.sleep(1.0)
-        assert metric(client, "hedged_reads") == _hedging.TOKENS_MAX
+        assert metric(client, "hedged_reads") == hedging.TOKENS_MAX
 
 
 @with_file
@@ -221,7 +222,7 @@ async def test_a_failing_cache_is_probed_seldom(cluster: SimCluster, inode: int)
     health = CacheHealth(cluster.world.env(READER), cluster.client_config())
     health.condemn("it fails")
     with Taps() as taps:
-        taps.replace(_health, "probe", fail)
+        taps.replace(disk_cache_health, "probe", fail)
         for _ in range(10):
             await cluster.world.clock.sleep(AVOID_MIN_S / 4)
             await health.probe_if_due()

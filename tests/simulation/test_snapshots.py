@@ -6,10 +6,10 @@ from pathlib import Path
 
 from dfs.client import snapshots
 from dfs.messages.snapshots import RemoveSnapshot
-from dfs.namespace import extents, queries
+from dfs.rules.namespace import extents, queries
 from master.history.snapshots.service import LOOK_S
 from master.state import queries as state
-from master.state.past import AsOf
+from master.state.snapshots.past import AsOf
 from tests.client.scene import Scene, create, pattern, play
 
 

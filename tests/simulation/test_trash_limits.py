@@ -19,7 +19,8 @@ from dfs.messages.operations import Create, MakeDirectory, SetAttributes, Unlink
 from dfs.messages.trash import Eviction
 from master.chunks.servers import FREE_LEAST
 from master.history.trash_limits import LOOK_S, SHORT_S
-from master.state import evictions, trash
+from master.state import trash
+from master.state.activity import evictions
 from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster

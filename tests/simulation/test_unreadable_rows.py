@@ -28,10 +28,12 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.trash import SetKeep
-from dfs.namespace.records import key
+from dfs.rules.namespace.records import key
 from master import tables as names
 from master.history.feed import PRUNE_EVERY_S
-from master.state import feed, past, snapshots, trash
+from master.state import snapshots, trash
+from master.state.activity import feed
+from master.state.snapshots import past
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.simulation.cluster import PORT, SYNC_CHUNKS, SimCluster

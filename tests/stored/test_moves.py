@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.stored.cluster import FACTS, HOME, SERVERS, all_facts, facts, open_archive, web_api
 
 pytestmark = [

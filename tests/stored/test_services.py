@@ -9,8 +9,8 @@ import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
 
-from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.drive.laptops import files_below
 from tests.gateway.s3.conftest import refused
 from tests.shards.real import Sharded

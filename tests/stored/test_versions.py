@@ -19,8 +19,8 @@ from chunkserver.disk.store import Store
 from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
+from dfs.rules.levels import HIGHEST
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import HIGHEST
 from master.backup import actions, refounding
 from master.backup import format as dump
 from master.backup.dumps import reading

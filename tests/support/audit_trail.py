@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dfs.audit import reading
-from dfs.audit.records import Record
 from dfs.client import Client
+from dfs.files.audit import reading
+from dfs.files.audit.records import Record
 from dfs.messages.audit import AuditSettings
 
 

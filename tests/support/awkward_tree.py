@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dfs.client import classes
-from dfs.crypt.marks import MARK, MARK_VALUE
 from dfs.files.user_files import Files
-from dfs.gateway.search._tags import IGNORE
+from dfs.gateway.search.tags import IGNORE
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, MakeSymlink, SetAttributes, SetXattr
-from dfs.namespace import acls
+from dfs.remote.crypt.marks import MARK, MARK_VALUE
+from dfs.rules.namespace import acls
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.cluster import KEYS_DIR
 

@@ -11,7 +11,7 @@ from dfs.client import Client, OpenFile
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create
 from dfs.runtime import Env
-from master.state import deferred_sizes
+from master.state.files import deferred_sizes
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from dfs.config import MasterLimits
 from dfs.messages.cluster import GetRepairStatus, RepairStatus, ServerMode, SetServerMode
-from dfs.upgrade.levels import OURS, Release
+from dfs.rules.levels import OURS, Release
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter
 from tests.simulation.world import World
 

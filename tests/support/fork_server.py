@@ -53,7 +53,7 @@ _SERVERS = (
     "chunkserver.command",
     "chunkserver.server",
     "fuse.command",
-    "fuse.mounting",
+    "fuse.lifecycle.mounting",
     "master.command",
     "master.server",
 )

@@ -14,8 +14,8 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT
 
 from dfs.config import Mount as MountLimits
 from dfs.runtime.real import RealClock, RealEnv
-from fuse.kernel_cache import KernelCache
-from fuse.operations import Operations
+from fuse.coherence.kernel_cache import KernelCache
+from fuse.handlers.operations import Operations
 from tests.fuse.memory import MemoryClient
 from tests.support.kernel_cache import Kernel, Sender
 

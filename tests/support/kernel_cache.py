@@ -12,11 +12,11 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
 from dfs.runtime import Env
 from dfs.runtime.real import RealClock
-from fuse._coherence.files import CachedFiles
-from fuse._coherence.notices import End, Notices
-from fuse._coherence.pages import Pages
 from fuse.backend import Backend
-from fuse.kernel_cache import KernelCache
+from fuse.coherence.files import CachedFiles
+from fuse.coherence.kernel_cache import KernelCache
+from fuse.coherence.notices import End, Notices
+from fuse.coherence.pages import Pages
 from tests.fuse.memory import MemoryClient
 from tests.simulation.world import World
 

@@ -6,7 +6,7 @@ import stat
 import tracemalloc
 from collections.abc import Callable
 
-from dfs.namespace.records import Inode, encode_entry, key
+from dfs.rules.namespace.records import Inode, encode_entry, key
 from dfs.runtime import WriteBatch
 from master import tables as names
 from master.state import records

@@ -14,7 +14,7 @@ import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey
 
-from dfs.gateway.people.providers import Provider
+from dfs.gateway.identity.providers import Provider
 from tests.gateway.web.site import Answer, Site, User
 
 

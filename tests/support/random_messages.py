@@ -14,12 +14,12 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Operation
-from dfs.upgrade.levels import OURS
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import OURS
 from master.access.fields import FIELDS
 
 OPERATIONS = [kind for kind in get_args(Operation) if kind in FIELDS]

@@ -17,8 +17,8 @@ from dfs.messages.locks import LockFree, LocksReturned, RecallLocks
 from dfs.messages.metadata import Numbered, OpenSession, RegisterOpens, Submit, SubmitDone
 from dfs.messages.rows import GetRows, InodeRows, Recall, Recalled, Wanted
 from dfs.messages.snapshots import HandOver, Resume
-from dfs.rpc import Connection, Endpoint, Identity, Request, connect
-from dfs.upgrade.levels import OURS
+from dfs.net.rpc import Connection, Endpoint, Identity, Request, connect
+from dfs.rules.levels import OURS
 from tests.simulation.cluster import SimCluster
 from tests.support.sim_credentials import key_file
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 import trio.testing
 
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from tests.rpc.stage import Told
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs.messages.common import Attributes, Credentials
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may
 from tests.gateway.s3.inside import USERS, Inside
 
 

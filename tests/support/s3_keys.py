@@ -12,10 +12,10 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from dfs.gateway.s3.auth._key_ring import Limits
+from dfs.gateway.s3.auth.key_ring import Limits
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.gateway import Gateway
-from dfs.http.connection import Request, Response
+from dfs.net.http.connection import Request, Response
 from tests.gateway.s3.requests import HOST, anonymous, signed
 from tests.gateway.s3.simulated import whole
 

@@ -11,11 +11,6 @@ from random import Random
 import pytest
 import trio
 
-from dfs.chunk import segments
-from dfs.chunk.bodies import NO_KEY, BodyBuilder
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.handles import BODY, PIECE
-from dfs.chunk.recipes import Part, Recipe, Shape
 from dfs.client.chunks.batched_reads import _decode
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -23,7 +18,12 @@ from dfs.messages.batched_reads import RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Body, LocatePacks, Place, Places, Trailer, WriteBody
-from dfs.rpc import Endpoint, Identity, connect
+from dfs.net.rpc import Endpoint, Identity, connect
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.bodies import NO_KEY, BodyBuilder
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.handles import BODY, PIECE
+from dfs.rules.chunk.recipes import Part, Recipe, Shape
 from dfs.runtime import linux
 from tests.chunkserver import cluster
 from tests.chunkserver.cluster import PATIENCE_S

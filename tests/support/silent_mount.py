@@ -16,7 +16,7 @@ from dfs.messages.locks import ENDLESS, LockKind
 from dfs.runtime import Clock
 from dfs.runtime.network import Buffer
 from dfs.runtime.real import RealEnv
-from fuse.mounting import Mounting, MountOptions
+from fuse.lifecycle.mounting import Mounting, MountOptions
 from tests.fuse.memory import MemoryClient, MemoryFile
 from tests.fuse.memory_locks import MemoryLocking
 

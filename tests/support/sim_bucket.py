@@ -26,9 +26,9 @@ from chunkserver.packs.bucket import BucketSettings
 from dfs.errors import Refusal
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth import sigv4
-from dfs.http.connection import Request, Response
-from dfs.http.ranges import byte_range
-from dfs.http.server import Server
+from dfs.net.http.connection import Request, Response
+from dfs.net.http.ranges import byte_range
+from dfs.net.http.server import Server
 from dfs.runtime import Env
 
 NODE, ADDRESS = "outside", "outside:9000"

@@ -10,9 +10,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from chunkserver.disk.format import DATA_OFFSET
-from dfs.admin.findings import Health
-from dfs.admin.health import judge
-from dfs.chunk.handles import is_of_pack
+from dfs.admin.health.assessment import judge
+from dfs.admin.health.findings import Health
 from dfs.client import Client, classes
 from dfs.client.masters.direct_queries import ask_all
 from dfs.messages.chunks import Clearing
@@ -20,9 +19,10 @@ from dfs.messages.classes import ClassUse, StorageClass
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
-from master.state import packs, storage_classes
+from dfs.rules.chunk.handles import is_of_pack
 from master.state.commands import KeepLost
-from master.state.packs import Pack
+from master.state.packs import pack_rows, storage_classes
+from master.state.packs.pack_rows import Pack
 from tests.simulation.cluster import BUCKETS_DIR, CHUNKS, KEYS_DIR, Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_bucket
@@ -180,11 +180,11 @@ class Packs:
         return False
 
     def packs(self) -> list[Pack]:
-        return [packs.find(self.tables, number) for number, _ in packs.after(self.tables)]
+        return [pack_rows.find(self.tables, number) for number, _ in pack_rows.after(self.tables)]
 
     def servers(self, pack: Pack) -> list[int]:
         """Return the servers of a pack, in the order of its pieces."""
-        return [s for servers in packs.servers_of(self.tables, pack.body) for s in servers]
+        return [s for servers in pack_rows.servers_of(self.tables, pack.body) for s in servers]
 
     def on_disks(self, *, of_packs: bool) -> int:
         """Return the bytes of all replicas of packs, or of files' chunks."""

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from dfs.messages.common import Credentials
-from dfs.namespace import acls
-from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 
 CAPABILITY = bytes.fromhex("0100000200000000000000000000000000000000")
 LIBC = ctypes.CDLL(None, use_errno=True)

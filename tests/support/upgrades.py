@@ -1,6 +1,6 @@
 """Upgrading a cluster after a stop, and the conditions of a finished upgrade."""
 
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.levels import HIGHEST
 from tests.whole.earlier import Cluster
 
 

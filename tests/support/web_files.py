@@ -7,7 +7,7 @@ from urllib.parse import quote
 from dfs.messages.common import ROOT
 from dfs.messages.operations import QuotaState, SetQuota
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.web.site import ANN, Site, User
 
 LONG = bytes(range(256)) * 1200

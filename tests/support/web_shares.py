@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs.files.identities import IdentityFinder
-from dfs.gateway.web.shared_file_replacement import Replacements
-from dfs.http.connection import Request
+from dfs.gateway.web.sharing.shared_file_replacement import Replacements
+from dfs.net.http.connection import Request
 from tests.gateway.web.site import Body, User
 
 LOCK = (

@@ -6,7 +6,7 @@ from typing import Any
 
 import trio
 
-from dfs.http.connection import PIECE_BYTES
+from dfs.net.http.connection import PIECE_BYTES
 from dfs.runtime import Buffer
 from tests.gateway.web.site import Body, User
 

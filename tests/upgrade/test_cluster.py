@@ -9,9 +9,9 @@ from pathlib import Path
 import msgpack
 import pytest
 
+from dfs.migrate.rows import OLD_TABLES
 from dfs.runtime import WriteBatch
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.rows import OLD_TABLES
 from tests.local.driver import Local
 from tests.stored.cluster import FACTS, facts, unpack
 from tests.support.stored_files import files

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from dfs.migrate import directories
 from dfs.runtime import Env
-from dfs.upgrade import directories
 from tests.simulation.world import World
 from tests.simulation.world.env import NodeEnded
 from tests.upgrade.worlds import SERVERS, Files, Work, convert, files, world_with

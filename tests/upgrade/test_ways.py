@@ -12,14 +12,14 @@ import pytest
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.datadir import DataDir
-from dfs.chunk.checksums import checksum
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
-from dfs.namespace.records import Extent, Inode, key, key2
+from dfs.migrate import directories, headers
+from dfs.migrate.rows import NEW_TABLES
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace.records import Extent, Inode, key, key2
 from dfs.runtime import WriteBatch
-from dfs.upgrade import directories, headers
-from dfs.upgrade.rows import NEW_TABLES
 from master.state.records import Chunk, Counters
 from tests.simulation.world import World
 from tests.upgrade.worlds import MAP_BYTES, RAFT_TABLES, SERVERS, Files, convert, files, world_with

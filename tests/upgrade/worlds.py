@@ -6,10 +6,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from dfs.migrate import directories
+from dfs.migrate.rows import OLD_TABLES
 from dfs.runtime import Env, WriteBatch
 from dfs.runtime.real import RealEnv
-from dfs.upgrade import directories
-from dfs.upgrade.rows import OLD_TABLES
 from tests.simulation.world import World
 from tests.stored.cluster import unpack
 

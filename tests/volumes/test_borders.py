@@ -8,13 +8,15 @@ from dfs.messages.common import ROOT
 from dfs.messages.locks import ChangeLocks, FileLocks, Lock, LockKind
 from dfs.messages.metadata import GetChunks, MoveAway, OpenInode, ReportAccess, TakeInodes
 from dfs.messages.rows import Recall, Recalled, Wanted
-from dfs.namespace.queries import inode_record
-from dfs.namespace.snapshot_inodes import listing_of
+from dfs.rules.namespace.queries import inode_record
+from dfs.rules.namespace.snapshot_inodes import listing_of
 from master.access import rows, service
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules
 from master.leases.leases import Leases
-from master.state import quotas, restoring, volume_borders
+from master.state.quotas import quota_rules
+from master.state.trash import restoring
+from master.state.volumes import volume_borders
 from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put
 
 ENDED = "is in error|it is ended"
@@ -123,7 +125,11 @@ async def test_a_false_report_to_a_new_leader_does_not_end_the_true_owner(rig: R
 @case(
     (volumes.prepare, "raise _refusal(crossing)", "pass"),
     (restoring.restore_name, " and is_same_volume", ""),
-    (quotas.set_quota, "volumes.must_not_be_volume(transaction.tables, operation.inode)", "pass"),
+    (
+        quota_rules.set_quota,
+        "volumes.must_not_be_volume(transaction.tables, operation.inode)",
+        "pass",
+    ),
 )
 async def test_no_hard_link_crosses_the_border(rig: Rig):
     admin = rig.client

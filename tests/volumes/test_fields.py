@@ -6,7 +6,6 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import checksum
 from dfs.messages import operations as ops
 from dfs.messages import roles
 from dfs.messages.common import ROOT, Refused
@@ -14,13 +13,14 @@ from dfs.messages.credentials import CreateCredential, Credential, Role, Verifie
 from dfs.messages.metadata import Numbered
 from dfs.messages.rows import Wanted
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace import site_rows
-from dfs.namespace.records import Inode, key_number
-from dfs.namespace.tables import INODES
-from dfs.upgrade.levels import TENANTS
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import TENANTS
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Inode, key_number
+from dfs.rules.namespace.tables import INODES
 from master.access import fields
 from master.credentials.admission import SESSION_FIELDS
-from master.state import queries, quota_use
+from master.state import queries
 from master.state.commands import (
     ApplyOperations,
     BeginSession,
@@ -28,7 +28,8 @@ from master.state.commands import (
     ReapOrphans,
     SetServer,
 )
-from master.state.reservations import ReserveChunks, ReserveInodes
+from master.state.quotas import quota_use
+from master.state.volumes.reservations import ReserveChunks, ReserveInodes
 from master.tables import CHUNKS
 from tests.master.state import invariants
 from tests.master.state.machine_driver import Driver

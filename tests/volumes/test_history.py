@@ -20,16 +20,17 @@ from dfs.messages.trash import (
     SetKeep,
     ShowLost,
 )
-from dfs.namespace.queries import inode_record
-from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rules.namespace.queries import inode_record
+from dfs.rules.namespace.snapshot_inodes import in_slot, slot_of
 from master.access import history
 from master.check.trash import TrashRecords
 from master.history import trash_limits
 from master.history.restores import Restores
-from master.state import restored_versions, restoring, trash, volume_borders
-from master.state.confinement import Confinement
+from master.state import trash
 from master.state.snapshots import view
-from master.state.trash import losses, versions
+from master.state.trash import losses, restored_versions, restoring, versions
+from master.state.volumes import volume_borders
+from master.state.volumes.confinement import Confinement
 from master.tables import SETTINGS
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put

@@ -5,7 +5,7 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import CloseSession
 from dfs.messages.rows import GetRows, Wanted
-from dfs.namespace.records import key
+from dfs.rules.namespace.records import key
 from master.access.scope import Scope
 from master.leases.gate import Gate
 from master.tables import INODES, QUOTAS

@@ -11,8 +11,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from dfs.namespace import acls
-from dfs.namespace.rights import NOBODY
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.rights import NOBODY
 from tests.local.driver import Local
 
 pytestmark = [

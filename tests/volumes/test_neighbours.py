@@ -13,7 +13,7 @@ from dfs.messages.locks import ChangeLocks, Lock, LockKind
 from dfs.messages.metadata import MoveAway, OpenSession, RegisterOpens, TakeChunks
 from dfs.messages.rows import Recall, Wanted
 from dfs.messages.snapshots import HandOver
-from dfs.upgrade.levels import OURS
+from dfs.rules.levels import OURS
 from master.access import holdings, service, space, stalls
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs.messages.credentials import RevokeCredential
-from master.state import credentials
+from master.state.volumes import credentials
 from tests.support.sim_credentials import limited_client, make_credential
 from tests.volumes.rig import LARGE, Rig, play, put
 

@@ -10,7 +10,7 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.rows import Wanted
 from dfs.messages.trash import EmptyTrash
-from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rules.namespace.snapshot_inodes import in_slot, slot_of
 from master.access import scope
 from master.access.scope import Scope
 from tests.mirror import sites

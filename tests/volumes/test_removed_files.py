@@ -1,19 +1,20 @@
 """A few seconds after a removal, no credential can change what the trash has of the file."""
 
-from chunkserver import ended_writes
-from chunkserver.ended_writes import EndedWrites
+from chunkserver.access import ended_writes
+from chunkserver.access.ended_writes import EndedWrites
 from dfs.client.restore import Restore
 from dfs.client.trash import TrashCan
 from dfs.messages import operations as ops
 from dfs.messages.chunks import CutChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
-from dfs.namespace.records import identity_key
-from dfs.namespace.tables import SYMLINKS
+from dfs.rules.namespace.records import identity_key
+from dfs.rules.namespace.tables import SYMLINKS
 from master.clients.reaper import Reaper
 from master.clients.removed_files import RemovedFiles
-from master.state import detached_files, trash
+from master.state import trash
 from master.state.identities import records as identities
+from master.state.trash import detached_files
 from tests.volumes.rig import LARGE, Rig, case, discard, get, outcome, put
 
 SOON_S = 4

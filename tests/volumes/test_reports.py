@@ -3,7 +3,6 @@
 import pytest
 
 from dfs.admin import top, usage
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.restore import Restore
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, ROOT_INODE
@@ -13,16 +12,13 @@ from dfs.messages.chunks import WriteChunk
 from dfs.messages.common import ROOT
 from dfs.messages.usage import GetUsage, SpaceSample
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.namespace.records import key
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.namespace.records import key
 from master.check.state import check_state
 from master.scanning.findings import Found
-from master.state import (
-    audit,
-    credentials,
-    reservations,
-    space_samples,
-    volumes,
-)
+from master.state.activity import audit
+from master.state.chunks import space_samples
+from master.state.volumes import credentials, reservations, volume_rows
 from master.tables import SETTINGS
 from tests.master.state.machine_driver import Driver
 from tests.support.sim_snapshots import take
@@ -142,8 +138,8 @@ async def test_fsck_finds_and_drops_bad_records_of_credentials_and_volumes(rig: 
         credentials.BY_NAME + b"misnamed": own_record,
         credentials.BY_SESSION + key(99): own_session,
         reservations.PREFIX + key(99) + b"i": b"\x63",
-        volumes.VOLUMES + key(1): b"\x01junk",
-        volumes.KEPT + key(99): b"\x01",
+        volume_rows.VOLUMES + key(1): b"\x01junk",
+        volume_rows.KEPT + key(99): b"\x01",
     }
     for at, value in bad.items():
         rig.tables.put(SETTINGS, at, value)

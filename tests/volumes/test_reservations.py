@@ -3,14 +3,15 @@
 import errno
 
 from dfs.admin import volumes
-from dfs.chunk import bitmaps
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import CloseSession, Numbered, Submit, SubmitDone, TakeChunks, TakeInodes
-from dfs.namespace.queries import inode_record
+from dfs.rules.chunk import bitmaps
+from dfs.rules.namespace.queries import inode_record
 from master.access.changes import ChangeRules
-from master.state import queries, reservations, sessions
-from master.state.confinement import Confinement
+from master.state import queries, sessions
+from master.state.volumes import reservations
+from master.state.volumes.confinement import Confinement
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import LARGE, Rig, case, outcome, put
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dfs._search_query import Condition, SearchQuery
 from dfs.client.tree import Tree
 from dfs.library.access import Access
 from dfs.library.cluster import ClusterBackend
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
+from dfs.rules.search_query import Condition, SearchQuery
 from tests.volumes.rig import Rig, case, mkdir, outcome, put
 
 

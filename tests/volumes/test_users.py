@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import checksum
 from dfs.client import classes, snapshots
 from dfs.client.rights import ClientRights
 from dfs.client.tree import Tree
@@ -12,15 +11,16 @@ from dfs.messages.locks import ChangeLocks, Lock, LockKind
 from dfs.messages.metadata import CloseSession, GetChunks, ReportAccess, TakeChunks, TakeInodes
 from dfs.messages.rows import Wanted
 from dfs.messages.trash import RestorePage, RestoreStep
-from dfs.namespace import rights
-from dfs.namespace.queries import inode_record
-from dfs.namespace.snapshot_inodes import in_slot, listing_of, slot_of
-from fuse.own_keys import OwnKeys, _Protection
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace import rights
+from dfs.rules.namespace.queries import inode_record
+from dfs.rules.namespace.snapshot_inodes import in_slot, listing_of, slot_of
+from fuse.handlers.own_keys import OwnKeys, _Protection
 from master.access import rows, service
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules
 from master.access.scope import Scope
-from master.state.confinement import Confinement
+from master.state.volumes.confinement import Confinement
 from tests.support.sim_packs import Packs
 from tests.support.sim_snapshots import take
 from tests.support.sim_trash import ALICE, BOB

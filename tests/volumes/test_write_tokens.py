@@ -1,13 +1,13 @@
 """Write tokens expire, and are renewed only for what a credential may still write."""
 
-from chunkserver.token_checks import TokenChecker
-from dfs.chunk import tokens
+from chunkserver.access.token_checks import TokenChecker
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.restore import Restore
 from dfs.messages import operations as ops
 from dfs.messages.chunks import CutChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
+from dfs.rules.chunk import tokens
 from master.credentials.tokens import TokenIssuer
 from tests.volumes.rig import LARGE, Rig, case, discard, get, outcome
 

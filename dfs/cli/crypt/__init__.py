@@ -1,4 +1,4 @@
-"""`dfs crypt`: the commands for end-to-end encrypted folders (`dfs.crypt`)."""
+"""`dfs crypt`: the commands for end-to-end encrypted folders (`dfs.remote.crypt`)."""
 
 from __future__ import annotations
 

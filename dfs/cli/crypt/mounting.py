@@ -20,12 +20,12 @@ import click
 from dfs.cli import output
 from dfs.cli.paths import KIND, in_cluster
 from dfs.cli.target import PATIENCE_S, PlainSession, Target
-from dfs.crypt import keyring
-from dfs.crypt.keyring import Unlocked
-from dfs.crypt.marks import SCHEME
 from dfs.daemon.mountinfo import Mounted, mount_table
 from dfs.errors import Code, Failure, ignoring, printable, quoted
 from dfs.library import encrypted_folders, location
+from dfs.remote.crypt import keyring
+from dfs.remote.crypt.keyring import Unlocked
+from dfs.remote.crypt.marks import SCHEME
 
 OPTIONS = ("-masterkey=stdin", "-deterministic-names", "-longnames=false", "-sharedstorage")
 

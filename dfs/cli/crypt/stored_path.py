@@ -8,7 +8,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.target import EncryptedSession, FileSession, Target, cluster_options
-from dfs.crypt import marks
+from dfs.remote.crypt import marks
 
 
 @click.command("path")

@@ -6,12 +6,12 @@ import click
 
 from dfs.cli import output
 from dfs.cli.crypt import mounting, secret_files
-from dfs.cli.crypt._secret_places import check_places, force_option
-from dfs.crypt import keyring
-from dfs.crypt.keyring import Unlocked
-from dfs.crypt.marks import SCHEME
-from dfs.drive.real import settings
+from dfs.cli.crypt.secret_places import check_places, force_option
 from dfs.errors import printable, text_of
+from dfs.remote.crypt import keyring
+from dfs.remote.crypt.keyring import Unlocked
+from dfs.remote.crypt.marks import SCHEME
+from dfs.remote.drive.real import settings
 
 
 def _synced_in(folder: Unlocked) -> list[str]:

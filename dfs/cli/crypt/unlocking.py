@@ -18,19 +18,19 @@ from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.crypt import secret_files
-from dfs.cli.crypt._secret_places import check_places, force_option
+from dfs.cli.crypt.secret_places import check_places, force_option
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import PATIENCE_S, PlainSession, Target, WebSession, cluster_options
-from dfs.crypt import keyring, keys
-from dfs.crypt.keyring import Unlocked
-from dfs.crypt.keys import KEY_BYTES, Key
-from dfs.crypt.marks import MARK, MARK_VALUE, SCHEME
-from dfs.drive.real import encrypted, settings, shares
 from dfs.errors import Code, Failure, ignoring, printable, quoted
 from dfs.library import encrypted_folders, location
 from dfs.library.location import Location
-from dfs.namespace.paths import join
-from dfs.rest import RestClient
+from dfs.remote.crypt import keyring, keys
+from dfs.remote.crypt.keyring import Unlocked
+from dfs.remote.crypt.keys import KEY_BYTES, Key
+from dfs.remote.crypt.marks import MARK, MARK_VALUE, SCHEME
+from dfs.remote.drive.real import encrypted, settings, shares
+from dfs.remote.rest import RestClient
+from dfs.rules.namespace.paths import join
 
 _passphrase_option = click.option(
     "--passphrase-file", metavar="FILE", help="Its first line; - is standard input."

@@ -1,10 +1,10 @@
-"""`dfs drive`: the commands of the sync client (`dfs.drive`)."""
+"""`dfs drive`: the commands of the sync client (`dfs.remote.drive`)."""
 
 from __future__ import annotations
 
 import click
 
-from dfs.cli.drive import _rewind, choices, history, link, login, running, setup, shares, tray
+from dfs.cli.drive import choices, history, link, login, rewind, running, setup, shares, tray
 
 
 @click.group("drive")
@@ -25,7 +25,7 @@ for _one in (
     *choices.COMMANDS,
     *shares.COMMANDS,
     *history.COMMANDS,
-    _rewind.rewind,
+    rewind.rewind,
     link.link,
     tray.tray,
 ):

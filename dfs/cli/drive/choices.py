@@ -8,11 +8,11 @@ import click
 
 from dfs.cli import output
 from dfs.cli.drive import folders
-from dfs.drive.names import SHARED, folded
-from dfs.drive.real.process import GONE
-from dfs.drive.real.settings import Order, Own
-from dfs.drive.status import Status
 from dfs.errors import Code, Failure, quoted
+from dfs.remote.drive.names import SHARED, folded
+from dfs.remote.drive.real.process import GONE
+from dfs.remote.drive.real.settings import Order, Own
+from dfs.remote.drive.status import Status
 
 
 @click.command()

@@ -7,13 +7,13 @@ import os
 
 import msgspec
 
-from dfs.drive.api import nonsense
-from dfs.drive.real import encrypted
-from dfs.drive.real.machine import Limit
-from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure, printable
-from dfs.rest import RestClient
-from dfs.sync import messages
+from dfs.remote.drive.api import nonsense
+from dfs.remote.drive.real import encrypted
+from dfs.remote.drive.real.machine import Limit
+from dfs.remote.drive.real.settings import Own
+from dfs.remote.rest import RestClient
+from dfs.remote.sync_protocol import messages
 
 REMEDY = "`dfs drive status` says what is not synced, and `dfs drive trash` what was removed"
 

@@ -6,10 +6,10 @@ import os
 from contextlib import suppress
 from unicodedata import normalize
 
-from dfs.drive.names import SHARED
-from dfs.drive.real import settings
-from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure
+from dfs.remote.drive.names import SHARED
+from dfs.remote.drive.real import settings
+from dfs.remote.drive.real.settings import Own
 
 
 def all_folders() -> list[Own]:

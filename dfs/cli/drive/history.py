@@ -20,17 +20,17 @@ from dfs.cli.drive import counterparts, folders, reports
 from dfs.cli.files.version_tables import show
 from dfs.cli.numbers import END, Count
 from dfs.cli.outcome import Outcome
-from dfs.crypt.contents import plain_size
-from dfs.drive.names import SHARED
-from dfs.drive.real import encrypted, local_trash
-from dfs.drive.real.journal import EVENTS_MAX, Entry, Journal
-from dfs.drive.real.local_trash import TrashedFile
-from dfs.drive.real.machine import logged_in
-from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure, ignoring, printable, quoted, text_of
 from dfs.library.records import Version
 from dfs.library.web import TRASH_MAX, version_of
-from dfs.rest import RestClient
+from dfs.remote.crypt.contents import plain_size
+from dfs.remote.drive.names import SHARED
+from dfs.remote.drive.real import encrypted, local_trash
+from dfs.remote.drive.real.journal import EVENTS_MAX, Entry, Journal
+from dfs.remote.drive.real.local_trash import TrashedFile
+from dfs.remote.drive.real.machine import logged_in
+from dfs.remote.drive.real.settings import Own
+from dfs.remote.rest import RestClient
 
 NO_VERSIONS = "no earlier contents of this file are kept"
 NO_VERSIONS_IN_SHARE = (

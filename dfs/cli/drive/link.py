@@ -13,8 +13,8 @@ import trio
 
 from dfs.cli import output
 from dfs.cli.drive import counterparts, folders
-from dfs.drive.real.machine import logged_in
 from dfs.errors import Code, Failure, printable, quoted
+from dfs.remote.drive.real.machine import logged_in
 
 COPY_S = 10.0
 

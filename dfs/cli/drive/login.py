@@ -23,13 +23,13 @@ from msgspec.structs import replace
 from dfs.cli import output
 from dfs.cli.drive import folders
 from dfs.config import text_file
-from dfs.crypt import keyring
-from dfs.drive.real import settings
-from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure, ignoring
-from dfs.http import authorities
-from dfs.rest import RestClient
-from dfs.sync.messages import device_code
+from dfs.net.http import authorities
+from dfs.remote.crypt import keyring
+from dfs.remote.drive.real import settings
+from dfs.remote.drive.real.settings import Own
+from dfs.remote.rest import RestClient
+from dfs.remote.sync_protocol.messages import device_code
 
 PATIENCE_S, POLL_S = 600.0, 1.0
 

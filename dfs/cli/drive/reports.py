@@ -12,13 +12,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from dfs import windows
 from dfs.cli import output
-from dfs.crypt.marks import SCHEME
-from dfs.drive.names import is_conflict_copy_of
-from dfs.drive.real.settings import Own
-from dfs.drive.status import Phase, Status, Unsynced
 from dfs.errors import Failure, printable, quoted, text_of
+from dfs.remote import windows
+from dfs.remote.crypt.marks import SCHEME
+from dfs.remote.drive.names import is_conflict_copy_of
+from dfs.remote.drive.real.settings import Own
+from dfs.remote.drive.status import Phase, Status, Unsynced
 
 GONE = "gone from the cluster; its exclusion holds only for what gets this name"
 SHOWN_MAX = 20  # files that only wait, unless a path is asked for

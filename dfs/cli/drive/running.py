@@ -20,11 +20,11 @@ from filelock import Timeout
 from dfs.cli import output
 from dfs.cli.drive import folders, reports
 from dfs.cli.exits import Exit
-from dfs.drive import desktop
-from dfs.drive.real import process, settings
-from dfs.drive.real.machine import Limit
-from dfs.drive.real.settings import Order, Own
-from dfs.drive.status import Status
+from dfs.remote.drive import desktop
+from dfs.remote.drive.real import process, settings
+from dfs.remote.drive.real.machine import Limit
+from dfs.remote.drive.real.settings import Order, Own
+from dfs.remote.drive.status import Status
 
 POLL_S = 0.05
 _EXITS = {"synced": Exit.OK, "incomplete": Exit.PARTIAL, "offline": Exit.UNREACHABLE}
@@ -69,7 +69,7 @@ def run(once: bool, quiet: bool, no_notifications: bool = False) -> None:
 async def _until_signal(show: process.Show, notifies: bool) -> None:
     async with trio.open_nursery() as nursery:
         if notifies:
-            from dfs.drive.desktop.notifications import Notifier
+            from dfs.remote.drive.desktop.notifications import Notifier
 
             show = notifier = Notifier(show)
             nursery.start_soon(notifier.run)

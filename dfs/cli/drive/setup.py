@@ -16,14 +16,14 @@ from msgspec.structs import replace
 
 from dfs.cli import output, sizes
 from dfs.cli.drive import folders
-from dfs.crypt import keyring, marks
 from dfs.daemon.mountinfo import mount_table
-from dfs.drive import desktop
-from dfs.drive.real import autostart as starting
-from dfs.drive.real import encrypted, settings
-from dfs.drive.real.machine import Connection, Limit
-from dfs.drive.real.settings import FolderSettings, Machine, Own
 from dfs.errors import Code, Failure, quoted
+from dfs.remote.crypt import keyring, marks
+from dfs.remote.drive import desktop
+from dfs.remote.drive.real import autostart as starting
+from dfs.remote.drive.real import encrypted, settings
+from dfs.remote.drive.real.machine import Connection, Limit
+from dfs.remote.drive.real.settings import FolderSettings, Machine, Own
 
 RATE_MIN = 8 << 10  # below it a gateway takes the connection for dead
 

@@ -11,10 +11,10 @@ import trio
 
 from dfs.cli import output
 from dfs.cli.drive import folders, setup
-from dfs.drive.real import encrypted, settings, shares
-from dfs.drive.real.machine import logged_in
-from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure, printable
+from dfs.remote.drive.real import encrypted, settings, shares
+from dfs.remote.drive.real.machine import logged_in
+from dfs.remote.drive.real.settings import Own
 
 
 @click.command("shares")

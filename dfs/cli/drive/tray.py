@@ -16,13 +16,13 @@ import click
 
 from dfs.cli import output
 from dfs.cli.drive import choices, folders, history, reports
-from dfs.drive import desktop
-from dfs.drive.desktop.icons import Look
-from dfs.drive.desktop.views import Entry, View
-from dfs.drive.real import process
-from dfs.drive.real.settings import Order, Own
-from dfs.drive.status import Status
 from dfs.errors import Code, Failure, printable, text_of
+from dfs.remote.drive import desktop
+from dfs.remote.drive.desktop.icons import Look
+from dfs.remote.drive.desktop.views import Entry, View
+from dfs.remote.drive.real import process
+from dfs.remote.drive.real.settings import Order, Own
+from dfs.remote.drive.status import Status
 
 RECENT, PROBLEMS = 8, 3  # entries; the second for each folder
 COLUMNS, LINES = 70, 3
@@ -43,8 +43,8 @@ def tray() -> None:
     The panel must support StatusNotifierItem. On GNOME, install the AppIndicator extension.
     """
     desktop.require_linux()
-    from dfs.drive.desktop import bus
-    from dfs.drive.desktop.tray import Tray
+    from dfs.remote.drive.desktop import bus
+    from dfs.remote.drive.desktop.tray import Tray
 
     try:
         connection = bus.connect()

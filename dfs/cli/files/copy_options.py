@@ -20,7 +20,7 @@ class CopyOptions:
     """The user's options for copying."""
 
     recursive: bool = False
-    preserve: bool = False  # keep what `dfs.namespace._copies.PRESERVED` says
+    preserve: bool = False  # keep what `dfs.rules.namespace.copies.PRESERVED` says
     sync: bool = False  # make each file durable before it gets its name
     quiet: bool = False  # show no progress bar
     clone: bool = True  # within the cluster: share data until one file changes

@@ -14,20 +14,20 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from dfs.cli.output import fall_short
-from dfs.crypt import contents
-from dfs.crypt.contents import Decryptor, Encryptor
-from dfs.crypt.keys import Key
-from dfs.crypt.marks import why_unreadable
-from dfs.crypt.names import to_base64
 from dfs.errors import quoted
 from dfs.layout import XATTR_VALUE_MAX_BYTES
 from dfs.library.backend import PIECE_BYTES
 from dfs.library.encrypted import ATTRIBUTE_NAME_MAX_BYTES
 from dfs.library.encrypted_paths import EncryptedPaths, decrypting, plain_size
 from dfs.library.sides import Node, Side, Source, Target
-from dfs.namespace import acls
-from dfs.namespace._copies import BARE, Policy
-from dfs.namespace.paths import base_name, join
+from dfs.remote.crypt import contents
+from dfs.remote.crypt.contents import Decryptor, Encryptor
+from dfs.remote.crypt.keys import Key
+from dfs.remote.crypt.marks import why_unreadable
+from dfs.remote.crypt.names import to_base64
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.copies import BARE, Policy
+from dfs.rules.namespace.paths import base_name, join
 
 if TYPE_CHECKING:
     from dfs.runtime import Buffer

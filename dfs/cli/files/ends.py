@@ -35,7 +35,7 @@ def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: boo
         return replace(ends, remote=EncryptedSide(ends.remote, session.fs.paths))
     if isinstance(session, CommandSession):
         from dfs.library import cluster_side
-        from dfs.library._plain_guard import PlainGuard
+        from dfs.library.plain_guard import PlainGuard
 
         guard = PlainGuard(session.client)
         side = cluster_side.ClusterSide(

@@ -15,7 +15,7 @@ from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import text_of
 from dfs.library.trees import Visited
-from dfs.namespace.paths import base_name
+from dfs.rules.namespace.paths import base_name
 
 _KINDS = {
     "f": stat.S_IFREG,

@@ -7,7 +7,6 @@ import sys
 
 import click
 
-from dfs import windows
 from dfs.cli.files.cat import pour_out
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of, warn_of_gateway
@@ -16,7 +15,8 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.crypt import marks
+from dfs.remote import windows
+from dfs.remote.crypt import marks
 
 STANDARD = "-"
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from dfs.cli.files._local_metadata import (
+from dfs.cli.files.local_metadata import (
     HAS_XATTRS,
     apply_permissions,
     read_xattrs,
@@ -46,7 +46,7 @@ from dfs.library.sides import (
     temporary_name,
     unless_refused,
 )
-from dfs.namespace._copies import Policy
+from dfs.rules.namespace.copies import Policy
 
 if TYPE_CHECKING:
     from dfs.library.cluster_side import ClusterSide
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
 TOKEN_BYTES = 8
 STAT_BLOCK_BYTES = 512
-MOUNT = "system.dfs.mount"  # an attribute that only mounts have: see `fuse/xattrs.py`
+MOUNT = "system.dfs.mount"  # an attribute that only mounts have: see `fuse/handlers/xattrs.py`
 ACL, CAPABILITY = "system.posix_acl_access", "security.capability"  # a write removes the latter
 
 

@@ -14,7 +14,7 @@ from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure, text_of
 from dfs.library.records import Stat
-from dfs.namespace.paths import join
+from dfs.rules.namespace.paths import join
 
 
 @dataclass(frozen=True)

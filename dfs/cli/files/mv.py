@@ -13,7 +13,7 @@ from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
 from dfs.errors import Failure, os_failure, quoted
 from dfs.library.trees import find_or_none
-from dfs.namespace.paths import base_name, join
+from dfs.rules.namespace.paths import base_name, join
 
 
 @click.command("mv")

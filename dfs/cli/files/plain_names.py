@@ -11,9 +11,9 @@ import posixpath
 from collections.abc import Sequence
 
 from dfs.cli.target import CommandSession, FileSession
-from dfs.crypt.marks import SCHEME, belongs_in_encrypted
 from dfs.errors import Code, Failure, ignoring, quoted
-from dfs.namespace.paths import base_name, parent_of
+from dfs.remote.crypt.marks import SCHEME, belongs_in_encrypted
+from dfs.rules.namespace.paths import base_name, parent_of
 
 
 async def keep_out_plain(session: FileSession, sources: Sequence[bytes], into: bytes) -> None:
@@ -34,7 +34,7 @@ async def keep_out_plain(session: FileSession, sources: Sequence[bytes], into: b
 
 async def _behind_symlink(session: CommandSession, path: bytes) -> bytes:
     """Return the last existing directory of a path if it is in an encrypted folder, or b""."""
-    from dfs.crypt._marked_folders import is_encrypted
+    from dfs.remote.crypt.marked_folders import is_encrypted
 
     while base_name(path) not in (b"", b".", b".."):
         with ignoring(Code.ERRNO):

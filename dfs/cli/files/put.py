@@ -7,7 +7,6 @@ import stat
 
 import click
 
-from dfs import windows
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of, warn_of_gateway
 from dfs.cli.files.plain_names import keep_out_plain
@@ -17,6 +16,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.remote import windows
 
 STANDARD = "-"
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dfs.cli import output
-from dfs.cli._times import time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
 from dfs.cli.files.plain_names import keep_out_plain
@@ -22,15 +21,16 @@ from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import CommandSession, FileSession, Target, WebSession, cluster_options
-from dfs.crypt.marks import NAME_MAX_BYTES
+from dfs.cli.times import time_ns
 from dfs.errors import Code, Failure, quoted
-from dfs.namespace._program_names import COMPANIONS, transient_ending
-from dfs.namespace.paths import base_name, join
+from dfs.remote.crypt.marks import NAME_MAX_BYTES
+from dfs.rules.namespace.paths import base_name, join
+from dfs.rules.namespace.program_names import COMPANIONS, transient_ending
 
 if TYPE_CHECKING:
     from dfs.client.restore import Report
-    from dfs.crypt.names import Names
     from dfs.messages.trash import Missing, NameHint
+    from dfs.remote.crypt.names import Names
 
 _REASONS = {  # by the name of `Why`
     "EVICTED": "left the trash early: it was emptied, or space was short (see `dfs status`)",

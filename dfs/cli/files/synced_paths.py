@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from dfs.cli.target import Target
-from dfs.crypt import marks
 from dfs.errors import Code, ignoring
 from dfs.library import location
+from dfs.remote.crypt import marks
 
 
 def are_meant(target: Target, *paths: str) -> bool:

@@ -4,7 +4,7 @@ Several files are copied at a time; the configuration limits their number. If a 
 reported to the outcome, and the others are still copied. Directories get their times last, after
 all their entries. A new tree gets its name at the end, so a killed copy leaves no part of one.
 
-`dfs.namespace._copies` says what a copy keeps: `PRESERVED` with -p, and otherwise `BARE`.
+`dfs.rules.namespace.copies` says what a copy keeps: `PRESERVED` with -p, and otherwise `BARE`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,8 @@ from dataclasses import replace
 
 import trio
 
-from dfs import windows
-from dfs.cli.files._hard_links import HardLinks
 from dfs.cli.files.copy_options import CopyOptions
+from dfs.cli.files.hard_links import HardLinks
 from dfs.cli.files.local_side import LocalSide
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
@@ -29,10 +28,11 @@ from dfs.cli.output import fall_short
 from dfs.cli.progress import Progress
 from dfs.errors import ChangedError, Code, Failure, quoted, text_of
 from dfs.library.sides import Node, Side, Source, Target, unless_refused
-from dfs.namespace import acls
-from dfs.namespace._copies import BARE, MARKS, PRESERVED
-from dfs.namespace.paths import base_name
-from dfs.namespace.snapshot_inodes import is_history, is_link, is_listing
+from dfs.remote import windows
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.copies import BARE, MARKS, PRESERVED
+from dfs.rules.namespace.paths import base_name
+from dfs.rules.namespace.snapshot_inodes import is_history, is_link, is_listing
 
 # Shares data from the start on without copying it. Returns the number of bytes.
 Clone = Callable[[Source, Target], Awaitable[int]]

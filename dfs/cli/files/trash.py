@@ -7,7 +7,6 @@ import os
 import click
 
 from dfs.cli import output
-from dfs.cli._times import time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
 from dfs.cli.files.restore import restore_command
@@ -15,6 +14,7 @@ from dfs.cli.files.version_tables import show as show
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
+from dfs.cli.times import time_ns
 
 
 @click.group("trash")
@@ -121,10 +121,10 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
 
 async def _name_volumes_left_out(session: CommandSession, path: bytes) -> None:
     """A volume that was renamed to here, or attached, has other days that nobody has chosen."""
-    from dfs.client.shards import _trash_days, places
+    from dfs.client.shards import places, trash_days
 
     top = await session.tree.find_or_none(path)  # it may be a removed directory
-    volumes = await _trash_days.with_own_days(session.client, top.inode) if top else []
+    volumes = await trash_days.with_own_days(session.client, top.inode) if top else []
     paths = (await places.Places.of(session.client)).paths if volumes else {}
     for volume in volumes:
         if volume.root in paths:

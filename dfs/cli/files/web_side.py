@@ -19,8 +19,8 @@ from dfs.library.sides import CLUSTER, Node, Source, Target, unless_refused
 from dfs.library.trees import find_or_none
 from dfs.library.web import EPOCH, WebBackend, unsupported
 from dfs.library.web_handles import RangeReader, Upload
-from dfs.namespace._copies import MARKS, Policy
-from dfs.namespace.paths import join, parent_of
+from dfs.rules.namespace.copies import MARKS, Policy
+from dfs.rules.namespace.paths import join, parent_of
 
 if TYPE_CHECKING:
     from dfs.runtime import Buffer

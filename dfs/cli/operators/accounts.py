@@ -12,7 +12,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.gateway.accounts.registry import Registry
 from dfs.gateway.accounts.system_users import Machine
-from dfs.gateway.people.management import People
+from dfs.gateway.identity.management import People
 
 P = ParamSpec("P")
 

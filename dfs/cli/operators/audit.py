@@ -15,17 +15,17 @@ import click
 from msgspec.structs import asdict, replace
 
 from dfs.admin import audit_settings
-from dfs.audit import reading
-from dfs.audit.records import ACTIONS, Record, path_text
 from dfs.cli import output
-from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.parsing import GroupWithDefault
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
+from dfs.cli.times import any_time_ns
 from dfs.client import Client
 from dfs.errors import os_failure, printable
+from dfs.files.audit import reading
+from dfs.files.audit.records import ACTIONS, Record, path_text
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.messages.audit import AuditSettings, AuditStatus

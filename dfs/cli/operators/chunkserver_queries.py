@@ -20,7 +20,7 @@ from dfs.client.masters.direct_queries import (
 )
 from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages.cluster import ServerStatus
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 from dfs.runtime import Env
 
 T = TypeVar("T")

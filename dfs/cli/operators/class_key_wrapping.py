@@ -16,9 +16,9 @@ from dfs.cli.operators.kms_options import ServiceChoice
 from dfs.client.masters.direct_queries import ask_all, leader_among
 from dfs.config import text_file
 from dfs.errors import Code, Failure
-from dfs.kms.settings import path_in
-from dfs.kms.transit import open_transit
-from dfs.kms.wrapped import KEY_BYTES, WrappedKey, key_file_text, parse_key_file
+from dfs.net.kms.settings import path_in
+from dfs.net.kms.transit import open_transit
+from dfs.net.kms.wrapped import KEY_BYTES, WrappedKey, key_file_text, parse_key_file
 from dfs.runtime import Env
 
 ASK_S = 2.0

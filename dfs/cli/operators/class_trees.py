@@ -15,8 +15,6 @@ from contextlib import contextmanager
 
 import trio
 
-from dfs._depth_first import DepthFirst
-from dfs._parallel import for_each
 from dfs.admin.storage_classes import name_of
 from dfs.cli import output
 from dfs.cli.operators import class_versions
@@ -29,8 +27,10 @@ from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.classes import INODES_MAX, Classes, Remaining, Unapplied
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of
+from dfs.tasks.depth_first import DepthFirst
+from dfs.tasks.parallel import for_each
 
 SET_AT_ONCE = 64  # files
 SHARED = (

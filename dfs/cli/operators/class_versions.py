@@ -14,7 +14,7 @@ from dfs.cli.target import CommandSession
 from dfs.client.tree import LINKS_MAX, Tree
 from dfs.errors import os_failure, quoted
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace.paths import join, parent_of
+from dfs.rules.namespace.paths import join, parent_of
 
 BUCKETS = b"/.dfs-s3/buckets"
 _RECORD = re.compile(rb"/\.dfs-s3/(?!.*/versions/)", re.DOTALL)
@@ -55,7 +55,7 @@ async def directories(session: CommandSession, path: bytes) -> list[tuple[bytes,
     top = await tree.find(path)
     if await tree.find_or_none(BUCKETS) is None:
         return []
-    from dfs.gateway.s3.store._below import version_folders  # most clusters need not load S3
+    from dfs.gateway.s3.store.below import version_folders  # most clusters need not load S3
 
     found = []
     for folder in await version_folders(client, path):

@@ -20,7 +20,7 @@ from dfs.admin import storage_classes
 from dfs.admin.storage_classes import named
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators import _class_returns, class_keys, class_trees
+from dfs.cli.operators import class_keys, class_returns, class_trees
 from dfs.cli.operators.kms_options import ServiceChoice, service_options
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
@@ -82,8 +82,8 @@ def _period(context: click.Context, parameter: click.Parameter, value: str | Non
 def _idle(
     context: click.Context, parameter: click.Parameter, value: str | None
 ) -> int | str | None:
-    is_auto = value is not None and value.lower() == _class_returns.AUTO
-    return _class_returns.AUTO if is_auto else _period(context, parameter, value)
+    is_auto = value is not None and value.lower() == class_returns.AUTO
+    return class_returns.AUTO if is_auto else _period(context, parameter, value)
 
 
 def _code(
@@ -116,7 +116,7 @@ def _definition(function: F) -> F:
     )
     allows = "Allow a code with M = 1, and --then from a class with a key to one without."
     function = click.option("--force", is_flag=True, help=allows)(function)
-    function = _class_returns.options(function)
+    function = class_returns.options(function)
     for flag, field, metavar, parse, about in reversed(options):
         function = click.option(flag, field, metavar=metavar, callback=parse, help=about)(function)
     return click.argument("name", callback=_text)(function)
@@ -156,7 +156,7 @@ def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageCl
         fields["then"] = named(known.classes, fields["then"]).number
     elif fields.get("idle_s") == 0:
         fields["then"] = NEVER
-    return replace(one, **_class_returns.resolved(one, fields))
+    return replace(one, **class_returns.resolved(one, fields))
 
 
 async def _define(
@@ -300,7 +300,7 @@ def _as_dicts(known: Classes) -> list[dict[str, Any]]:
             "tier": one.tier or None,
             "then": None if one.then == NEVER else storage_classes.name_of(known.classes, one.then),
             "idle_s": None if one.hot_bytes else one.idle_s or None,
-            **_class_returns.as_dict(one),
+            **class_returns.as_dict(one),
             "erase_within_s": one.erase_within_s or None,
             "bucket": one.bucket or None,
             "key": one.key or None,
@@ -341,7 +341,7 @@ async def set_command(
     """
     known = await classes.listed(session.client)
     one, outcome = named(known.classes, name), Outcome()
-    home = None if return_to is None else _class_returns.home_for(one, return_to, known.classes)
+    home = None if return_to is None else class_returns.home_for(one, return_to, known.classes)
     _warn_of_obstacles(known, one)
     for path in await all_in_cluster(session, paths, "setting"):
         await class_trees.set_class(

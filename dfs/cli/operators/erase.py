@@ -16,7 +16,7 @@ from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import CommandSession, in_session, shard_filter
 from dfs.client.shards.erasures import Erasing
 from dfs.errors import Code, Failure
-from dfs.gateway.people.erasure import to_erase
+from dfs.gateway.identity.erasure import to_erase
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.erasure import ErasurePlan, Place, PlanErasure, check_id, names_in
 from dfs.messages.mirror import Role

@@ -113,7 +113,7 @@ async def check(
 
 async def _name_buckets_left_out(session: CommandSession, path: str) -> None:
     """Old versions lie outside of their bucket's directory, and each further top costs a check."""
-    from dfs.gateway.s3.store._below import version_folders
+    from dfs.gateway.s3.store.below import version_folders
 
     try:
         folders = await version_folders(session.client, await in_cluster(session, path))

@@ -16,7 +16,7 @@ from dfs.client.shards import places
 from dfs.client.shards.crossings import unusable, why_unusable
 from dfs.errors import Failure, quoted
 from dfs.messages.checking import CheckProgress, Finding, Severity
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 DETACHED, DANGLING, SILENT = "detached-volume", "dangling-junction", "silent-shard"
 

@@ -15,8 +15,8 @@ from dfs.cli.target import Target
 from dfs.daemon.garbage import in_short_pauses
 from dfs.daemon.process import log_as, run_process
 from dfs.daemon.reloading import Reloading
-from dfs.http.proxies import Network
-from dfs.http.tls import Certificate
+from dfs.net.http.proxies import Network
+from dfs.net.http.tls import Certificate
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.sd_notify import Ready
 

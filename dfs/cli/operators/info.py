@@ -15,7 +15,6 @@ from typing import Any
 
 import click
 
-from dfs.chunk import bitmaps
 from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
@@ -26,7 +25,8 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaInfo, ReplicaState
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.namespace.rights import insufficient
+from dfs.rules.chunk import bitmaps
+from dfs.rules.namespace.rights import insufficient
 
 CHUNKS_PER_REQUEST = 256
 LOOK_AGAIN_S = 0.1

@@ -25,8 +25,8 @@ from dfs.client.masters.direct_queries import (
 from dfs.config.key_file import refuse_credential
 from dfs.errors import Failure, printable
 from dfs.messages.cluster import ClusterStatus
-from dfs.rpc import Connection, Endpoint
-from dfs.rpc.key_report import GetKeys, Keys
+from dfs.net.rpc import Connection, Endpoint
+from dfs.net.rpc.key_report import GetKeys, Keys
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 

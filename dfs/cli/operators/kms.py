@@ -22,8 +22,8 @@ from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.s3.store.cipher import NAMELESS
 from dfs.gateway.s3.store.key_ids import KeyId, KeyIds, refused
-from dfs.kms.settings import path_in
-from dfs.kms.transit import Transit, open_transit
+from dfs.net.kms.settings import path_in
+from dfs.net.kms.transit import Transit, open_transit
 
 id_argument = click.argument("id_", metavar="ID")
 buckets_option = click.option(

@@ -12,15 +12,15 @@ from itertools import chain
 
 import msgspec
 
-from dfs.admin import kms_health
 from dfs.admin.formatting import table
+from dfs.admin.health import kms_health
 from dfs.cli.target import CommandSession
 from dfs.client import classes
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.s3.store.key_ids import DataKey, KeyId, KeyIds
-from dfs.kms.transit import Transit
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.kms import KeyState
+from dfs.net.kms.transit import Transit
 
 OK, EXPIRING, MISSING = "ok", "expiring", "missing"
 CLASS, S3 = "class", "s3"

@@ -43,7 +43,9 @@ LOOK_S = 0.25
 NO_LEADER_S = 5.0  # more than a failover; after that the masters have stopped
 ENOUGH = 3  # masters, and machines with chunkservers, so that one of them may be away
 SHUTTING_DOWN = " is shutting down"
-_MOUNT = re.compile(r"(\S+) pid \d+ /.*", re.DOTALL)  # as `fuse.mounting` describes itself
+_MOUNT = re.compile(
+    r"(\S+) pid \d+ /.*", re.DOTALL
+)  # as `fuse.lifecycle.mounting` describes itself
 
 
 @click.command("linger")

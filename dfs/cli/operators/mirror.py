@@ -11,8 +11,8 @@ from typing import Any
 
 import click
 
-from dfs.admin import mirror_health
-from dfs.admin.findings import State
+from dfs.admin.health import mirror_health
+from dfs.admin.health.findings import State
 from dfs.cli import output, sizes
 from dfs.cli.exits import Exit
 from dfs.cli.target import CommandSession, Target, in_each_shard, shard_options
@@ -32,7 +32,7 @@ from dfs.messages.mirror import (
     Role,
     Verify,
 )
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 from dfs.runtime.real.addresses import split_address
 
 PORT = 7010

@@ -25,7 +25,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from dfs import config
-from dfs.admin.findings import Health, State
+from dfs.admin.health.findings import Health, State
 from dfs.errors import printable
 
 HOUR_S = 3600.0

@@ -12,9 +12,9 @@ from pathlib import PurePosixPath
 
 import click
 
-from dfs.cli import _times, output
+from dfs.cli import output, times
 from dfs.cli.numbers import Seconds
-from dfs.cli.operators import _gateway_limits, _s3_access
+from dfs.cli.operators import gateway_limits, s3_access
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.paths import in_cluster
@@ -24,25 +24,25 @@ from dfs.config import text_file, units
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import refusal
-from dfs.gateway.people._own_keys import OwnKeys
-from dfs.gateway.s3.auth._key_policies import buckets_left_open
-from dfs.gateway.s3.auth._key_ring import KeyRing, Limits, StoredKey, expiry_ns
-from dfs.gateway.s3.auth._policy.texts import of_bucket
-from dfs.gateway.s3.auth._session_tokens import looks_temporary
+from dfs.gateway.identity.own_keys import OwnKeys
 from dfs.gateway.s3.auth.accounts import follow
+from dfs.gateway.s3.auth.key_policies import buckets_left_open
+from dfs.gateway.s3.auth.key_ring import KeyRing, Limits, StoredKey, expiry_ns
 from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name, switched
+from dfs.gateway.s3.auth.policy.texts import of_bucket
+from dfs.gateway.s3.auth.session_tokens import looks_temporary
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store._upkeep import Upkeep
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.s3.store.notifications import Notices, Webhook
-from dfs.http.proxies import Network, Proxies
+from dfs.gateway.s3.store.upkeep import Upkeep
+from dfs.net.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:9000"
 
 
 def preload() -> None:
     """Import the modules that `run` needs."""
-    from dfs.gateway.people import _web_identities  # noqa: F401
+    from dfs.gateway.identity import web_identities  # noqa: F401
     from dfs.gateway.s3 import process  # noqa: F401
     from dfs.runtime import real  # noqa: F401
 
@@ -86,7 +86,7 @@ def run_command(
 
     SIGHUP has it read its configuration and its certificate again.
     """
-    from dfs.gateway.people._web_identities import WebIdentities
+    from dfs.gateway.identity.web_identities import WebIdentities
     from dfs.gateway.s3 import process
     from dfs.gateway.web.authentication import is_loopback
 
@@ -131,9 +131,9 @@ def key_group() -> None:
     """Access keys, each for a user of the file system."""
 
 
-key_group.add_command(_gateway_limits.limit_key)
-key_group.add_command(_s3_access.import_keys)
-key_group.add_command(_s3_access.revoke_key)
+key_group.add_command(gateway_limits.limit_key)
+key_group.add_command(s3_access.import_keys)
+key_group.add_command(s3_access.revoke_key)
 
 
 @key_group.command("create")
@@ -232,12 +232,12 @@ def _reporting_refusals() -> Iterator[None]:
 
 def _expiry_ns(text: str, now_ns: int) -> int:
     try:
-        found = _times.moment(text, ahead=True)
+        found = times.moment(text, ahead=True)
     except click.BadParameter as error:
         with suppress(ValueError):  # a number of seconds, or more than any calendar has
             return expiry_ns(now_ns / 1e9 + units.seconds(text))
         raise click.UsageError(f"--expires takes a time: {error.message}") from None
-    _times.tell(text, found)
+    times.tell(text, found)
     return expiry_ns(found.start_ns / 1e9)
 
 
@@ -469,7 +469,7 @@ def bucket_group() -> None:
     """Buckets: directories that S3 knows by a name."""
 
 
-bucket_group.add_command(_gateway_limits.cache_bucket)
+bucket_group.add_command(gateway_limits.cache_bucket)
 
 
 @bucket_group.command("add")

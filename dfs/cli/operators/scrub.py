@@ -34,8 +34,8 @@ from dfs.messages.scrubbing import (
     ScrubPass,
     ScrubStatus,
 )
-from dfs.rpc import Connection
-from dfs.rpc.codec import Message
+from dfs.net.rpc import Connection
+from dfs.net.rpc.codec import Message
 from dfs.runtime.real import RealEnv
 
 T = TypeVar("T")

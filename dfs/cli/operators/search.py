@@ -15,9 +15,7 @@ import click
 import trio
 from msgspec.structs import asdict
 
-from dfs._search_query import KINDS, PAGE_MAX, Condition, SearchQuery
 from dfs.cli import output
-from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import END, Count
 from dfs.cli.parsing import GroupWithDefault
@@ -30,14 +28,16 @@ from dfs.cli.target import (
     in_session,
     shard_filter,
 )
+from dfs.cli.times import any_time_ns
 from dfs.client.tree import naming
 from dfs.config import text_file, units
 from dfs.errors import ignoring, os_failure, printable
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import Wanted
-from dfs.library._cluster_search import ClusterSearch
+from dfs.library.cluster_search import ClusterSearch
 from dfs.messages.operations import RemoveXattr, SetXattr
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchStatus
+from dfs.rules.search_query import KINDS, PAGE_MAX, Condition, SearchQuery
 
 if TYPE_CHECKING:
     from dfs.gateway.search.engine import Engine
@@ -189,7 +189,7 @@ async def _print_pages(
 
 
 def _engine(engine: str, directory: str | None, shard: int) -> Engine:
-    from dfs.http.json_client import is_private
+    from dfs.net.http.json_client import is_private
 
     if engine == "tantivy":
         from dfs.gateway.search.embedded import Embedded
@@ -235,7 +235,7 @@ def run_command(
 
     By default only gateways on this machine reach it. Each shard needs its own.
     """
-    from dfs.daemon import _allocator
+    from dfs.daemon import allocator
     from dfs.daemon.process import log_as, run_process
     from dfs.daemon.reloading import Reloading
     from dfs.gateway.search import process
@@ -251,8 +251,8 @@ def run_command(
     log_as("search", reloading.config)
     os.nice(NICENESS)
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
-    _allocator.limit_arenas(_allocator.SEARCH_ARENAS)
-    main = partial(_allocator.returning_memory, env, _allocator.SEARCH_BYTES, serve)
+    allocator.limit_arenas(allocator.SEARCH_ARENAS)
+    main = partial(allocator.returning_memory, env, allocator.SEARCH_BYTES, serve)
     sys.exit(run_process(main, reload=partial(reloading.again, env)))
 
 
@@ -277,7 +277,7 @@ async def status_command(session: CommandSession, as_json: bool) -> int:
 @click.option("--undo", is_flag=True, help="Index it again.")
 async def ignore_command(session: CommandSession, directory: str, undo: bool) -> None:
     """Keep a directory and all below it out of the index."""
-    from dfs.gateway.search._tags import IGNORE
+    from dfs.gateway.search.tags import IGNORE
 
     path = await in_cluster(session, directory)
     found, caller = await session.tree.find(path), session.caller

@@ -11,12 +11,12 @@ import trio
 
 from dfs import config
 from dfs.admin import shard_settings, shards
-from dfs.admin.shard_health import ByShard, ask_shards, judge_shard
+from dfs.admin.health.shard_health import ByShard, ask_shards, judge_shard
 from dfs.cli import output
-from dfs.cli._warnings import warn_and_ask, yes_option
 from dfs.cli.exits import exit_for_answers
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import CommandSession, SilentShards, Target, cluster_options, in_session
+from dfs.cli.warnings import warn_and_ask, yes_option
 from dfs.client.masters.direct_queries import (
     Answer,
     ask_patiently,
@@ -28,7 +28,7 @@ from dfs.client.shards import places
 from dfs.errors import printable
 from dfs.layout import LAST_SHARD
 from dfs.messages.shards import ShardStatus
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 3.0
@@ -54,11 +54,11 @@ async def add_command(session: CommandSession, number: int, addresses: tuple[str
     Its servers need `shard = NUMBER`, and this cluster's name and key. It gets the storage classes,
     snapshot schedules and roles of shard 0. For a known shard this stores its masters' addresses.
     """
-    from dfs.moves import _retiring
+    from dfs.volume_moves import retiring
 
     for address in addresses:
         config.check_address(address, "ADDRESS")
-    added = await _retiring.add(session.client, number, addresses)
+    added = await retiring.add(session.client, number, addresses)
     output.line(f"shard {number} has its masters at {printable(', '.join(added.masters))}")
 
 
@@ -71,13 +71,13 @@ async def remove_command(session: CommandSession, number: int, yes: bool = False
 
     Snapshots lose the volumes that they have there. Shares and comments of its files end.
     """
-    from dfs.moves import _retiring
+    from dfs.volume_moves import retiring
 
     attached = await places.junctions(session.client)
     if all(shard_of(one.root) != number for one in attached):  # otherwise the masters refuse
-        warnings = await _retiring.warnings(session.client, number)
+        warnings = await retiring.warnings(session.client, number)
         await warn_and_ask(warnings, f"Remove shard {number}?", yes=yes)
-    await _retiring.remove(session.client, number)
+    await retiring.remove(session.client, number)
     output.line(f"shard {number} is removed: stop its servers")
 
 

@@ -10,24 +10,24 @@ from typing import Any
 
 import click
 
-from dfs.admin._alerts import of_all_shards, remedy, rewind_command, what_happened
+from dfs.admin.alerts import of_all_shards, remedy, rewind_command, what_happened
 from dfs.cli import output
-from dfs.cli._times import localized
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session, shard_filter
+from dfs.cli.times import localized
 from dfs.client import Client, diff, snapshots
-from dfs.client._alerts import dismiss
+from dfs.client.alerts import dismiss
 from dfs.client.changed_ranges import Delta, changed_ranges
 from dfs.client.feed import Cursor, Positions, positions_text
 from dfs.client.shards import diffs
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
-from dfs.messages._alerts import Alert
+from dfs.messages.alerts import Alert
 from dfs.messages.snapshots import Schedule, Snapshot
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
 SIGNS = {"added": "+", "removed": "-", "changed": "M"}

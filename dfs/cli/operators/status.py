@@ -12,9 +12,9 @@ from typing import Any
 import click
 import trio
 
-from dfs.admin import _durability, chunkservers, reserves
-from dfs.admin.findings import Health, State
-from dfs.admin.shard_health import ByShard, ask_shards, judge_shard, judge_shards
+from dfs.admin import chunkservers, durability, reserves
+from dfs.admin.health.findings import Health, State
+from dfs.admin.health.shard_health import ByShard, ask_shards, judge_shard, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
@@ -25,7 +25,7 @@ from dfs.client.masters.direct_queries import (
     credential_refusal,
     leader_among,
 )
-from dfs.rpc.wrong_cluster import difference
+from dfs.net.rpc.wrong_cluster import difference
 from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 3.0
@@ -128,7 +128,7 @@ def _with_shards(cluster: str, by_shard: ByShard, health: Health) -> dict[str, A
     """With several shards, `shards` has the same for each, and servers and space are shard 0's."""
     made = as_dict(cluster, next(iter(by_shard.values())), health)
     if len(by_shard) > 1:
-        made["durability"] = _durability.of_shards(by_shard.values())
+        made["durability"] = durability.of_shards(by_shard.values())
         made["shards"] = [
             {"shard": number, **as_dict(cluster, answers, judge_shard(answers))}
             for number, answers in by_shard.items()
@@ -150,7 +150,7 @@ def as_dict(cluster: str, answers: Sequence[Answer], health: Health) -> dict[str
         "notes": [note.as_dict() for note in health.notes],
         "survives": asdict(survival) if survival else None,
         "space": asdict(reserves.space(view)) if view else None,
-        "durability": _durability.of_shards([answers]),
+        "durability": durability.of_shards([answers]),
         "leader": view,
         "repair": repair,
         "chunkservers": [chunkservers.as_dict(server) for server in servers],

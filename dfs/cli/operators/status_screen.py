@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 import click
 
-from dfs.admin import _durability, chunkservers, reserves
+from dfs.admin import chunkservers, durability, reserves
 from dfs.admin.chunkservers import Chunkserver
-from dfs.admin.findings import Finding, Health, State
-from dfs.admin.shard_health import ByShard
+from dfs.admin.health.findings import Finding, Health, State
+from dfs.admin.health.shard_health import ByShard
 from dfs.cli import output
 from dfs.cli.operators import shard
 from dfs.cli.operators.encryption import encryption_line
@@ -47,7 +47,7 @@ def report(
         *made,
         "",
         *_reserve_lines(leader.status, health),
-        *_durability.lines(_durability.of_shards([answers])),
+        *durability.lines(durability.of_shards([answers])),
         *(repair_lines(leader.repair) if leader.repair is not None else ()),
         *(queue_lines(leader.repair) if leader.repair is not None else ()),
         scrub_line(servers, now_ns),
@@ -72,7 +72,7 @@ def of_shards(
         return report(cluster, next(iter(by_shard.values())), health, now_ns, colour=colour)
     made = [_headline(cluster, health, colour), *_findings(health.findings), ""]
     made += [*shard.table(by_shard), ""]
-    made += _durability.lines(_durability.of_shards(by_shard.values()))
+    made += durability.lines(durability.of_shards(by_shard.values()))
     return [*made, "`dfs status --shard N` shows a shard's servers"]
 
 

@@ -1,4 +1,4 @@
-"""`dfs upgrade`: convert the data of the release before 0.1 (`dfs.upgrade`)."""
+"""`dfs upgrade`: convert the data of the release before 0.1 (`dfs.migrate`)."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def command(directories: tuple[str, ...], undo: bool, finish: bool, yes: bool) -
     local`. Stop all servers first, convert the directories of all, then start the servers. If this
     command is interrupted, run it again. The old data stays until --finish.
     """
+    from dfs.migrate import directories as work
     from dfs.runtime.real import RealEnv
-    from dfs.upgrade import directories as work
 
     if undo and finish:
         raise click.UsageError("Say --undo or --finish, not both.")

@@ -11,12 +11,12 @@ from typing import Any
 import click
 from msgspec.structs import asdict
 
-from dfs.admin import _disk_usage, usage
+from dfs.admin import disk_usage, usage
 from dfs.cli import output
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
-from dfs.messages._disk_usage import DiskUsage
 from dfs.messages.classes import UNLIMITED
+from dfs.messages.disk_usage import DiskUsage
 from dfs.messages.usage import (
     AGES_DAYS,
     TIER_DAYS,
@@ -69,7 +69,7 @@ async def command(session: CommandSession, as_json: bool) -> int:
         found = await usage.fresh(shard, report_inodes)
         assert found.count is not None
         counts[shard], samples[shard.shard] = found.count, found.samples
-        disks[shard.shard] = await _disk_usage.fresh(shard, found.count.began_ns, report_disks)
+        disks[shard.shard] = await disk_usage.fresh(shard, found.count.began_ns, report_disks)
     now_ns = max((one.samples[-1].at_ns for one in disks.values()), default=0)
     names = {}
     if session.client.first_client in counts:  # that shard has the accounts, and it answers
@@ -84,7 +84,7 @@ async def command(session: CommandSession, as_json: bool) -> int:
     elif counts:
         count = await usage.summed(session.client, counts)
         lines = [f"shard {number}: {usage.outlook(own)}" for number, own in samples.items()]
-        of_all = _disk_usage.summed({number: one.disks for number, one in disks.items()})
+        of_all = disk_usage.summed({number: one.disks for number, one in disks.items()})
         lines += ["", *_disk_lines(of_all, disks.values(), now_ns), *_tables(count, names)]
         found_json = _space_of_all(samples) | _as_dict(count) | _disks_dict(of_all, now_ns)
         for one in found_json["shards"]:
@@ -97,20 +97,20 @@ def _disk_lines(
     disks: DiskUsage | None, answers: Iterable[UsageProgress], now_ns: int
 ) -> list[str]:
     if disks is None:
-        return list(dict.fromkeys(map(_disk_usage.why_none, answers)))
-    parts = _disk_usage.parts(disks)
-    every = [*parts, *_disk_usage.beside_parts(disks)]
+        return list(dict.fromkeys(map(disk_usage.why_none, answers)))
+    parts = disk_usage.parts(disks)
+    every = [*parts, *disk_usage.beside_parts(disks)]
     rows = [["on the disks", "with all copies"]]
     rows += [[one.title, output.human_bytes(one.disk_bytes)] for one in every]
     rows.append(["total", output.human_bytes(sum(one.disk_bytes for one in every))])
     if any(one.bucket_bytes for one in parts):
         cells = ["in outside buckets", *(output.human_bytes(one.bucket_bytes) for one in parts)]
         rows = [[*row, cell] for row, cell in zip_longest(rows, cells, fillvalue="")]
-    return [*output.table(rows, right=frozenset((1, 2))), *_disk_usage.remarks(disks, now_ns)]
+    return [*output.table(rows, right=frozenset((1, 2))), *disk_usage.remarks(disks, now_ns)]
 
 
 def _disks_dict(disks: DiskUsage | None, now_ns: int) -> dict[str, Any]:
-    return {"disks": None if disks is None else _disk_usage.as_json(disks, now_ns)}
+    return {"disks": None if disks is None else disk_usage.as_json(disks, now_ns)}
 
 
 def _tables(count: UsageCount, names: dict[int, str]) -> list[str]:

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from dfs.cli import output
-from dfs.cli.operators import _gateway_limits, user_providers
+from dfs.cli.operators import gateway_limits, user_providers
 from dfs.cli.operators.accounts import managing, people_of, run_managed
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
@@ -24,8 +24,8 @@ from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.registry import Registry, home_names, refusal
 from dfs.gateway.accounts.team_folders import make_team_folder
-from dfs.gateway.people import handover
-from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
+from dfs.gateway.identity import handover
+from dfs.gateway.identity.management import ENABLED, NO_SECOND_FACTOR
 from dfs.messages.common import Attributes
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -43,7 +43,7 @@ def command() -> None:
 
 
 command.add_command(user_providers.command)
-command.add_command(_gateway_limits.limit_account)
+command.add_command(gateway_limits.limit_account)
 
 
 async def _point_out_new_name(session: CommandSession, uid: int, old: str) -> None:

@@ -15,10 +15,10 @@ from dfs.cli.target import CommandSession
 from dfs.config import text_file
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.registry import Registry, refusal
-from dfs.gateway.people import _tokens
-from dfs.gateway.people.identities import Identities
-from dfs.gateway.people.providers import Provider
-from dfs.http.json_client import is_private
+from dfs.gateway.identity import tokens
+from dfs.gateway.identity.identities import Identities
+from dfs.gateway.identity.providers import Provider
+from dfs.net.http.json_client import is_private
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
@@ -108,7 +108,7 @@ async def add_command(
 
 def _key_set_in(path: str) -> str:
     try:
-        return _tokens.public_key_set(text_file.decode(text_file.read(path, "the keys")))
+        return tokens.public_key_set(text_file.decode(text_file.read(path, "the keys")))
     except ValueError as error:
         raise refusal(f"the keys {path}: {error}") from None
 

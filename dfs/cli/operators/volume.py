@@ -19,9 +19,9 @@ from dfs.client.shards import moves
 from dfs.config.loader import REGION, REGION_RULE
 from dfs.messages.shards import Hold
 from dfs.messages.volumes import RETAINED_PER_QUOTA, VolumeStatus
-from dfs.namespace.records import ID_END
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import INODE_END
+from dfs.rules.namespace.records import ID_END
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import INODE_END
 
 REPORTED_ENTRIES = 100_000
 

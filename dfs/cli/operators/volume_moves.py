@@ -1,4 +1,4 @@
-"""`dfs volume move` and `dfs volume discard`. The work is in `dfs.moves`."""
+"""`dfs volume move` and `dfs volume discard`. The work is in `dfs.volume_moves`."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ import click
 import trio
 
 from dfs.cli import output
-from dfs.cli._warnings import warn_and_ask, yes_option
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import SHARD, CommandSession, Target, cluster_options, in_session
+from dfs.cli.warnings import warn_and_ask, yes_option
 from dfs.config.key_file import credential_name, read_keys
 from dfs.errors import Code, Failure, ignoring, printable
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import INODE_END
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import INODE_END
 
 if TYPE_CHECKING:
     from dfs.client.shards.moves import Move
-    from dfs.moves._preview import Preview
-    from dfs.moves.copying import Progress
+    from dfs.volume_moves.copying import Progress
+    from dfs.volume_moves.preview import Preview
 
 LOOK_S, REPORT_S = 0.5, 10.0
 
@@ -57,7 +57,7 @@ async def move_command(
     If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
     until `dfs volume discard`.
     """
-    from dfs.moves import leftovers
+    from dfs.volume_moves import leftovers
 
     if abort and (shard is not None or keys):
         raise click.UsageError("--abort takes neither --shard nor --keys.")
@@ -84,8 +84,8 @@ async def move(
     force: bool = False,
 ) -> Move:
     """Move a volume and report the progress. If that is interrupted, say how to go on."""
-    from dfs.moves import steps
-    from dfs.moves.copying import Progress, one_failure
+    from dfs.volume_moves import steps
+    from dfs.volume_moves.copying import Progress, one_failure
 
     async def review(found: Preview) -> None:
         for name in found.credentials:
@@ -153,7 +153,7 @@ def _write_key(directory: str, name: str, secret: bytes) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def discard_command(target: Target, root: int, yes: bool) -> None:
     """Remove a moved volume's old copy and its trash. `dfs volume list` shows its INODE."""
-    from dfs.moves import leftovers
+    from dfs.volume_moves import leftovers
 
     if not yes:
         refusal = "This purges the volume's trash from before the move: add --yes."

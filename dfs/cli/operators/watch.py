@@ -22,8 +22,8 @@ from urllib.parse import quote, unquote
 import trio
 
 from dfs import config
-from dfs.admin.findings import Health, State
-from dfs.admin.shard_health import ByShard, ask_shards, judge_shards
+from dfs.admin.health.findings import Health, State
+from dfs.admin.health.shard_health import ByShard, ask_shards, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
@@ -33,7 +33,7 @@ from dfs.client.masters.direct_queries import ask_patiently
 from dfs.config import text_file
 from dfs.daemon import hangups
 from dfs.errors import Code, Failure, printable
-from dfs.rpc.retry import Backoff
+from dfs.net.rpc.retry import Backoff
 from dfs.runtime import Env
 
 ASK_TIMEOUT_S = 3.0

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from dfs.cli import output
-from dfs.cli.operators import _gateway_limits, web_mail
+from dfs.cli.operators import gateway_limits, web_mail
 from dfs.cli.operators.accounts import managing
 from dfs.cli.operators.gateways import (
     certificate_of,
@@ -22,8 +22,8 @@ from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common.ancestors import AncestryFinder
-from dfs.gateway.web.share_rights import ShareRights
-from dfs.http.proxies import Network, Proxies
+from dfs.gateway.web.sharing.share_rights import ShareRights
+from dfs.net.http.proxies import Network, Proxies
 
 LISTEN = "127.0.0.1:8080"
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
@@ -38,7 +38,7 @@ def command() -> None:
 
 
 command.add_command(web_mail.command)
-command.add_command(_gateway_limits.limit_caches)
+command.add_command(gateway_limits.limit_caches)
 
 
 @command.command("run")
@@ -88,7 +88,7 @@ def share_group() -> None:
     """The shares and public links of all people."""
 
 
-share_group.add_command(_gateway_limits.limit_link)
+share_group.add_command(gateway_limits.limit_link)
 
 
 @share_group.command("list")

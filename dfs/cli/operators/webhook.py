@@ -14,7 +14,7 @@ from typing import Any
 
 from dfs import __version__
 from dfs.errors import Code, Failure
-from dfs.http.webhook import WebhookSender
+from dfs.net.http.webhook import WebhookSender
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ checksums, or with its frames' digests if the request takes those. Large amounts
 except on a machine with one or two cores. An answer never takes more memory than the requested
 blocks and a few segments.
 
-`fuse/_lanes/answers.c` has the same checks, but leaves answers that end early to this module.
+`fuse/lanes/answers.c` has the same checks, but leaves answers that end early to this module.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from dfs.chunk import segments
-from dfs.chunk.checksums import piece_checksums, verify
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ChunkRanges, RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc.problem import Problem, to_failure
+from dfs.net.rpc.problem import Problem, to_failure
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.checksums import piece_checksums, verify
 from dfs.runtime.network import Buffer
 
 INLINE_BYTES = 256 << 10  # so much is decompressed in the event loop
@@ -30,7 +30,7 @@ OVERHANG_BYTES = 2 * (BLOCK_BYTES + segments.SEGMENT_MAX_BYTES) + 4096
 
 
 class Fetched(NamedTuple):
-    """Verified bytes of a chunk, from `offset` on, with their checksums (`dfs.chunk.checksums`).
+    """Verified bytes of a chunk, from `offset` on, with their checksums (`dfs.rules.chunk.checksums`).
 
     They may begin earlier and end later than what was asked for. They end earlier only where the
     chunk ends.

@@ -4,7 +4,7 @@ The new chunk is an overlay: it borrows most blocks, and copies the others. Hole
 
 The copy is made in a preallocated chunk. It is durable before the masters put it in the file, and
 so is every chunk that it borrows from. If this client dies before that, no file refers to the copy,
-and the masters have it deleted. A small write may travel in the copy (`_carried_write`).
+and the masters have it deleted. A small write may travel in the copy (`carried_write`).
 """
 
 from __future__ import annotations
@@ -14,10 +14,9 @@ import logging
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums
-from dfs.client.chunks import _bases, _small_copies, _whole_blocks, overlays
-from dfs.client.chunks._carried_write import CarriedWrite
+from dfs.client.chunks import bases as chunks_bases
+from dfs.client.chunks import overlays, small_copies, whole_blocks
+from dfs.client.chunks.carried_write import CarriedWrite
 from dfs.client.chunks.holes import (
     ask_any,
     data_map,
@@ -36,7 +35,9 @@ from dfs.messages.chunks import ChunkChanged, DataMap, ReadTable, SyncChunk, Wri
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)
@@ -121,13 +122,13 @@ class Copies:
     async def _copy(
         self, location: ChunkLocation, target: PreallocatedChunk, write: CarriedWrite | None
     ) -> None:
-        shape = await _bases.durable_shape(self._shared, location)
+        shape = await chunks_bases.durable_shape(self._shared, location)
         with_data = await self._data_map(location, shape)
         bases = await self.bases(await self._present(location), with_data, shape)
-        if write and _whole_blocks.touched_by(write.packet) & ~with_data:
+        if write and whole_blocks.touched_by(write.packet) & ~with_data:
             write = None
         if write:
-            untouched = ~_whole_blocks.touched_by(write.packet)
+            untouched = ~whole_blocks.touched_by(write.packet)
             bases = {handle: left for handle, some in bases.items() if (left := some & untouched)}
         copied = with_data & ~sum(bases.values())
         pieces = self._read(location.index, copied, write)
@@ -184,7 +185,7 @@ class Copies:
     ) -> AsyncGenerator[tuple[int, Buffer]]:
         for at, length in bitmaps.pieces(blocks, PIECE_BYTES):
             old = await self._reader.read(index, at, length)
-            yield at, _whole_blocks.patched(old, at, write.packet) if write else old
+            yield at, whole_blocks.patched(old, at, write.packet) if write else old
             self._shared.meter.copied_bytes += length
 
     async def fill(
@@ -325,8 +326,8 @@ class Copies:
         shared = self._shared
         if isinstance(message, WriteChunk) and message.create and message.sync:  # all of the copy
             [data] = payload
-            if self._may_fan_out and _small_copies.can_fan_out(shared, target, len(data)):
-                return await _small_copies.fan_out(shared, target, message, data)
+            if self._may_fan_out and small_copies.can_fan_out(shared, target, len(data)):
+                return await small_copies.fan_out(shared, target, message, data)
         received = await shared.pool.call(
             target.replicas[0].address,
             message,

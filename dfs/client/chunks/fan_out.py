@@ -28,7 +28,6 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from dfs.chunk import bitmaps, tokens
 from dfs.client.chunks import overlays
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet, fields_of
@@ -39,7 +38,8 @@ from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
+from dfs.rules.chunk import bitmaps, tokens
 
 MESSAGE_MAX_BYTES = 64 << 10  # with more, the client's own link would cost what the chain does
 _UNFIT = Code.DISK, Code.UNAVAILABLE  # of a server whose disk fails, or that has lost the leader

@@ -1,7 +1,7 @@
 """Fetches a range of one chunk from its servers, and verifies every byte (C5).
 
 If a server fails, stays silent or answers what does not match its checksums, the next one is asked.
-If it is only late, the next one is asked as well (`_hedging.py`).
+If it is only late, the next one is asked as well (`hedging.py`).
 This module knows nothing of overlays, truncations or retries with new locations (`reader.py`).
 """
 
@@ -10,15 +10,15 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from dfs.chunk.checksums import verify
-from dfs.client.chunks._hedging import kind_of
 from dfs.client.chunks.batched_reads import OVERHANG_BYTES, Fetched, read_chunks
+from dfs.client.chunks.hedging import kind_of
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CheckBlocks, ChunkData, ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
+from dfs.rules.chunk.checksums import verify
 
 log = logging.getLogger(__name__)
 

@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from dfs.chunk import bitmaps
-from dfs.client.chunks import _bases, overlays
+from dfs.client.chunks import bases, overlays
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import ChunkLocation
+from dfs.rules.chunk import bitmaps
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.network import Buffer
 
@@ -86,7 +86,7 @@ class FirstWrites:
             return True
         if self._shared and location.cut_bytes is None and len(bitmaps.runs(lacking)) > 1:
             for base, lent in overlays.sources(location)[1:]:
-                change.old |= await _bases.read_blocks(self._shared, base, lacking & lent)
+                change.old |= await bases.read_blocks(self._shared, base, lacking & lent)
         try:
             for offset, length in bitmaps.pieces(change.lacking(location), PIECE_BYTES):
                 data = memoryview(await self._reader.read(change.index, offset, length))

@@ -12,8 +12,6 @@ import logging
 import os
 from collections.abc import AsyncIterator, Collection
 
-from dfs.chunk import bitmaps
-from dfs.chunk.bitmaps import runs
 from dfs.client.chunks import overlays
 from dfs.client.chunks.probes import SILENT
 from dfs.client.shared import Shared
@@ -22,9 +20,11 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import GetDataMap
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import CHUNKS_MAX, ChunkLocation, ChunkMap, GetChunks
-from dfs.namespace.extents import INDEX_END
-from dfs.rpc.calls import Received
-from dfs.rpc.codec import Message
+from dfs.net.rpc.calls import Received
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.bitmaps import runs
+from dfs.rules.namespace.extents import INDEX_END
 
 log = logging.getLogger(__name__)
 

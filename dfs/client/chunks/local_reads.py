@@ -26,8 +26,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.encrypted_file import EncryptedFile
 from dfs.client.chunks.servers import Servers
 from dfs.client.masters.sessions import Sessions
 from dfs.config import ClientLimits
@@ -35,9 +33,11 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import FindReplica, LoadBlocks, ReplicaFile
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.encrypted_file import EncryptedFile
 from dfs.runtime import Env, File
-from dfs.runtime._disk_errors import is_shortage
+from dfs.runtime.disk_errors import is_shortage
 from dfs.runtime.lock import Lock
 
 if TYPE_CHECKING:

@@ -26,7 +26,6 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps
 from dfs.client.chunks import overlays
 from dfs.client.masters.session import ClientSession
 from dfs.client.shared import Shared
@@ -35,10 +34,11 @@ from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, ChunkMap, GetChunks, MoveAway
 from dfs.messages.operations import AllocateChunks, DropReplicas, ReplaceChunk
-from dfs.namespace.records import Extent, key2, key_number
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.chunk import bitmaps
+from dfs.rules.levels import ENCRYPTED_REPLICAS
+from dfs.rules.namespace.records import Extent, key2, key_number
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
 
 FETCH_CHUNKS = 16  # locations asked for at a time: 1 GiB of file
 

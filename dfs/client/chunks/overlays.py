@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dfs.chunk import bitmaps
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import Borrowed, ChunkLocation
+from dfs.rules.chunk import bitmaps
 
 
 class Part(NamedTuple):

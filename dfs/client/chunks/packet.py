@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.layout import CHUNK_BYTES
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime.network import Buffer
 
 
@@ -41,7 +41,7 @@ class Packet:
         return self.start % CHUNK_BYTES
 
     def checksums(self) -> bytes:
-        """Return the packed checksums of its data (`dfs.chunk.checksums`)."""
+        """Return the packed checksums of its data (`dfs.rules.chunk.checksums`)."""
         found, at = b"", self.chunk_offset
         for buffer in self.buffers:
             found += piece_checksums(buffer, at)

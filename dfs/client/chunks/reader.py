@@ -16,16 +16,16 @@ from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 
-from dfs.chunk.key_errors import key_problem
 from dfs.client.chunks import overlays
-from dfs.client.chunks._hedging import ReadKind
 from dfs.client.chunks.fetching import LASTING, ChunkFetcher
+from dfs.client.chunks.hedging import ReadKind
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.disk_cache.chunks import CachedChunks
 from dfs.client.shared import Shared
 from dfs.errors import THROTTLED, Code, Failure
 from dfs.messages.metadata import ChunkLocation
+from dfs.rules.chunk.key_errors import key_problem
 from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from dfs import backoff
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.runtime import Env
+from dfs.tasks import backoff
 
 _LATE_MIN_S = 1.0  # for so long a server is asked last after its first lost hedge
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import checksum, unpack_checksums
 from dfs.client.chunks import overlays
 from dfs.client.chunks.holes import ask_any, data_map
 from dfs.client.chunks.locations import ChunkLocations
@@ -18,6 +16,8 @@ from dfs.client.shared import Shared
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReadTable, ReplicaTable
 from dfs.messages.metadata import ChunkLocation
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import checksum, unpack_checksums
 
 _ZEROS = checksum(bytes(BLOCK_BYTES))
 

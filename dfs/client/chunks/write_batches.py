@@ -20,15 +20,15 @@ from dataclasses import dataclass, field
 
 import trio
 
-from dfs import backoff
 from dfs.client.chunks.packet import Packet
 from dfs.client.masters.sessions import Sessions
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
 from dfs.runtime import Env
+from dfs.tasks import backoff
 
 log = logging.getLogger(__name__)
 

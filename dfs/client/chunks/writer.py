@@ -7,8 +7,9 @@ EIO after `limits.retry_for_s`. A hard client does not count the time in which s
 unavailable (`Shared.hard`).
 
 How a failed link is distinguished from a slow one:
-- A primary that goes on acknowledging requests is slow, not dead (`silence_s` in `dfs.rpc.calls`).
-  When it is silent, the client probes every server of the chain before it drops one.
+- A primary that goes on acknowledging requests is slow, not dead (`silence_s` in
+  `dfs.net.rpc.calls`). When it is silent, the client probes every server of the chain before it
+  drops one.
 - A lost connection is dialled once more. A sync is not repeated there: the server may have lost its
   page cache in a restart, and would then have nothing to sync.
 - A sync that failed at a disk stays an error, though a later one succeeds: the disk may have lost
@@ -36,11 +37,8 @@ from typing import Any, NamedTuple
 
 import trio
 
-from dfs.chunk import bitmaps, tokens
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.key_errors import key_problem
-from dfs.client.chunks import _whole_blocks
-from dfs.client.chunks._carried_write import Carrying
+from dfs.client.chunks import whole_blocks
+from dfs.client.chunks.carried_write import Carrying
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
 from dfs.client.chunks.first_writes import PIECE_BYTES, Change, FirstWrites, split_block
 from dfs.client.chunks.locations import ChunkLocations
@@ -59,8 +57,11 @@ from dfs.messages.chunks import (
     WriteChunk,
 )
 from dfs.messages.metadata import ChunkLocation
-from dfs.rpc.codec import Message
-from dfs.rpc.retry import Backoff, retry
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.retry import Backoff, retry
+from dfs.rules.chunk import bitmaps, tokens
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.key_errors import key_problem
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
 
@@ -168,7 +169,7 @@ class ChunkWriter:
                 # The file's end must not count before the commit that the taken blocks need.
                 fields = what | {"sync": True, "note": 0, "end_bytes": 0}
                 if old := self._old_blocks_that_fit(location, request.change, payload):
-                    ranges, buffers = _whole_blocks.widened(packets, old)
+                    ranges, buffers = whole_blocks.widened(packets, old)
                     fields |= ranges
                 else:
                     await self._send_old_bytes(location, request.change)

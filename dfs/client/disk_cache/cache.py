@@ -23,8 +23,6 @@ from typing import TypeVar
 import trio
 
 from dfs import config as configuration
-from dfs.chunk import bitmaps
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks import overlays
 from dfs.client.disk_cache import format as formats
 from dfs.client.disk_cache import validation
@@ -34,7 +32,9 @@ from dfs.client.disk_cache.validation import TableFetcher
 from dfs.client.disk_cache.writing import Blocks
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import ChunkLocation
-from dfs.rpc.buffers import BufferPool
+from dfs.net.rpc.buffers import BufferPool
+from dfs.rules.chunk import bitmaps
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime import Env
 from dfs.runtime.network import Buffer
 

@@ -16,9 +16,9 @@ import trio
 
 from dfs import config as configuration
 from dfs.client.disk_cache import cleanings, writing
-from dfs.client.disk_cache._health import CacheHealth
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import UNFROZEN
+from dfs.client.disk_cache.health import CacheHealth
 from dfs.client.disk_cache.throttle import Throttle
 from dfs.client.disk_cache.writing import Batch, Blocks, Update
 from dfs.runtime import Env

@@ -12,13 +12,13 @@ from collections.abc import Sequence
 
 import trio
 
-from dfs.client.chunks._hedging import Hedger, ReadKind
+from dfs.client.chunks.hedging import Hedger, ReadKind
 from dfs.client.chunks.servers import Servers
 from dfs.client.disk_cache.format import CHECKSUM_BYTES, Entry
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import TABLES_MAX, ChecksumTables, ReadTable, ReadTables
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
 
 log = logging.getLogger(__name__)
 

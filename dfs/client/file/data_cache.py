@@ -26,11 +26,11 @@ from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
-from dfs.namespace.permissions import bits_lost_by_change
-from dfs.namespace.snapshot_inodes import is_history
-from dfs.namespace.storage_classes import key_of
-from dfs.rpc.calls import copy_of
+from dfs.net.rpc.calls import copy_of
+from dfs.rules.namespace import queries
+from dfs.rules.namespace.permissions import bits_lost_by_change
+from dfs.rules.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime.lock import Lock
 
 

@@ -8,7 +8,7 @@ the replicas store it beside the data.
 
 The rules:
 
-1. A commit marks the file's size as deferred (`master.state.deferred_sizes`). Its note is the
+1. A commit marks the file's size as deferred (`master.state.files.deferred_sizes`). Its note is the
    `data_version` that this commit gives the file. Once the commit is durable, ends may be sent
    under this note. The next change of the file's data at the masters makes the note void.
 2. An end is sent to one chunk only: that in which the file ended with the note. It is sent with a

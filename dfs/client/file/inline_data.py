@@ -17,14 +17,14 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple
 
-from dfs.chunk.checksums import checksum
 from dfs.client.shared import Shared
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Credentials
 from dfs.messages.operations import SetContents
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace import queries
 from dfs.runtime.network import Buffer
 
 

@@ -32,10 +32,10 @@ from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import SetAttributes, SetContents
-from dfs.namespace import flags
-from dfs.namespace.permissions import bits_lost_by_change
-from dfs.namespace.records import BLOCK_BYTES_OF_STAT
-from dfs.rpc.retry import retry
+from dfs.net.rpc.retry import retry
+from dfs.rules.namespace import flags
+from dfs.rules.namespace.permissions import bits_lost_by_change
+from dfs.rules.namespace.records import BLOCK_BYTES_OF_STAT
 from dfs.runtime.network import Buffer
 
 T = TypeVar("T")

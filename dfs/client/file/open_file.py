@@ -9,12 +9,12 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 
-from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
 from dfs.client.file.runs import Run
 from dfs.client.file.state import FileState
 from dfs.client.file.write_errors import ErrorCursor
+from dfs.client.lanes.settled_file import SettledFile
 from dfs.errors import os_failure
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials

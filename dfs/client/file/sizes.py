@@ -3,12 +3,12 @@
 A kernel uses the size that it knows, without asking its mount, for page faults, copy_file_range(2),
 sendfile(2), splice(2) and the position of an append. A recall cannot invalidate that size. So a
 call that extends or truncates a file returns only when these mounts have given the new size to
-their kernels (`fuse.sizes`).
+their kernels (`fuse.coherence.sizes`).
 
 This costs nothing while no other mount has the file open. The leader says so when it grants
 ownership, and it stays true until the next recall: whoever opens the file asks for its row.
 If all those mounts accept late sizes, growth is announced in the background
-(`dfs.client.file._late_sizes`).
+(`dfs.client.file.late_sizes`).
 
 No lock of the file is held during an announcement. The other mount may need the file to answer.
 """
@@ -17,13 +17,13 @@ from __future__ import annotations
 
 import logging
 
-from dfs.client.file._late_sizes import LateSizes
+from dfs.client.file.late_sizes import LateSizes
 from dfs.client.masters.leader import Leader
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
 from dfs.errors import Failure
 from dfs.messages.sizes import AnnounceSize, NewSize, SizeTaken
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
 
 log = logging.getLogger(__name__)
 

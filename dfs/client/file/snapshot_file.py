@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import TypeVar
 
-from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.file.open_file import OpenFile
+from dfs.client.lanes.settled_file import SettledFile
 from dfs.errors import Failure
 from dfs.runtime.network import Buffer
 

@@ -18,7 +18,7 @@ from dfs.client.file.dirty import UNKNOWN_WRITE, DirtyBuffer
 from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
-from dfs.rpc.calls import copy_of
+from dfs.net.rpc.calls import copy_of
 
 AGAIN_S = 1.0  # between two attempts of data that waits for space
 

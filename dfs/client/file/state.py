@@ -17,17 +17,17 @@ from typing import Protocol, Self
 
 import trio
 
-from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.chunks.holes import chunks_with_data, seek, seek_in_chunks
-from dfs.client.file._lease import FileLease
 from dfs.client.file.data_versions import History
 from dfs.client.file.inline_data import Fallocate
+from dfs.client.file.lease import FileLease
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.reader import ReadAhead
+from dfs.client.lanes.settled_file import SettledFile
 from dfs.client.masters.session import expired
 from dfs.client.prefetch.first_read import FirstRead
 from dfs.client.replay.journal import Change
-from dfs.client.rows._file_users import FileUser
+from dfs.client.rows.file_users import FileUser
 from dfs.client.shared import BUFFERED_S, Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, CONTENTS_MAX_BYTES, FILE_MAX_BYTES
@@ -37,8 +37,8 @@ from dfs.messages.credentials import ALLOCATED_PER_BYTE
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import CloneChunks, CommitWrite
 from dfs.messages.rows import Changing
-from dfs.namespace.cloning import CHUNKS_AT_ONCE
-from dfs.namespace.snapshot_inodes import is_history
+from dfs.rules.namespace.cloning import CHUNKS_AT_ONCE
+from dfs.rules.namespace.snapshot_inodes import is_history
 from dfs.runtime.network import Buffer
 from dfs.runtime.shielding import run_shielded
 

@@ -25,8 +25,8 @@ from functools import cached_property, partial
 
 import trio
 
-from dfs.client.chunks import _whole_blocks
-from dfs.client.chunks._carried_write import CarriedWrite
+from dfs.client.chunks import whole_blocks
+from dfs.client.chunks.carried_write import CarriedWrite
 from dfs.client.chunks.fan_out import FanOut, Series
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
@@ -43,7 +43,7 @@ from dfs.messages.chunks import RUNS_MAX, Clearing
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import CommitWrite, SetContents
-from dfs.rpc.calls import copy_of
+from dfs.net.rpc.calls import copy_of
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
@@ -405,7 +405,7 @@ class WriteBack:
                     self._deferred_size.attach_end(message)
                 self._sends_end = False
                 self._count_in_flight(message, 1)
-                is_scattered = len(message) > _whole_blocks.FILLED_MAX
+                is_scattered = len(message) > whole_blocks.FILLED_MAX
                 send = self._send_scattered if is_scattered else self._send
                 self._shared.nursery.start_soon(send, message)
 
@@ -424,7 +424,7 @@ class WriteBack:
         This bounds the memory for old bytes, and lets reads, transfers and syncs overlap.
         """
         borrowed = await self._locations.probably_borrowed(message[0].index)
-        parts = _whole_blocks.divided(message, borrowed) if borrowed else [message]
+        parts = whole_blocks.divided(message, borrowed) if borrowed else [message]
         if len(parts) == 1:
             await self._send(message)
             return

@@ -17,7 +17,7 @@ reported an error, the next `sync` does, even of a handle that another program o
 from __future__ import annotations
 
 from dfs.errors import SAVED_ASIDE, Failure
-from dfs.rpc.calls import copy_of
+from dfs.net.rpc.calls import copy_of
 
 
 class WriteErrors:

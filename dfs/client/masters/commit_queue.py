@@ -27,8 +27,8 @@ from dfs.client.replay.journal import Change, Journal
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Numbered
-from dfs.rpc.calls import copy_of
-from dfs.rpc.codec import encode
+from dfs.net.rpc.calls import copy_of
+from dfs.net.rpc.codec import encode
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 

@@ -25,9 +25,9 @@ from dfs.messages.cluster import (
     MasterStatus,
     RepairStatus,
 )
-from dfs.rpc import Connection, Endpoint, Identity, connect
-from dfs.rpc.admission import is_refusal
-from dfs.rpc.wrong_cluster import check_master
+from dfs.net.rpc import Connection, Endpoint, Identity, connect
+from dfs.net.rpc.admission import is_refusal
+from dfs.net.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
 
 R = TypeVar("R")

@@ -27,12 +27,12 @@ from dfs.client.meter import ClientMeter
 from dfs.config import Client, Rpc
 from dfs.errors import FREEING, LANDING, LEADS, QUEUED, THROTTLED, Code, Failure
 from dfs.messages.cluster import GetMasters, Masters
-from dfs.rpc import Connection, Pool
-from dfs.rpc.admission import CROWDED, REVOKED
-from dfs.rpc.codec import Message
-from dfs.rpc.master_addresses import KnownMasters
-from dfs.rpc.retry import Backoff, retry
-from dfs.rpc.wrong_cluster import check_master
+from dfs.net.rpc import Connection, Pool
+from dfs.net.rpc.admission import CROWDED, REVOKED
+from dfs.net.rpc.codec import Message
+from dfs.net.rpc.master_addresses import KnownMasters
+from dfs.net.rpc.retry import Backoff, retry
+from dfs.net.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 

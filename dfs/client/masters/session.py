@@ -34,7 +34,7 @@ from dfs.client.meter import ClientMeter
 from dfs.client.replay.journal import Change, Journal, Leftover
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Answer, Replica
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.storage_classes import key_of
 
 UNDONE = "undone"  # as `detail` of NO_SESSION: the call has had no effect, and can be repeated
 Mark = tuple[int, int]  # a moment of a session: how many changes and writes it has had

@@ -70,13 +70,13 @@ from dfs.messages.operations import (
     for_log,
 )
 from dfs.messages.shards import Shards
-from dfs.rpc import Connection
-from dfs.rpc.admission import REVOKED
-from dfs.rpc.codec import encode
-from dfs.rpc.retry import Backoff
-from dfs.rpc.wrong_cluster import difference
+from dfs.net.rpc import Connection
+from dfs.net.rpc.admission import REVOKED
+from dfs.net.rpc.codec import encode
+from dfs.net.rpc.retry import Backoff
+from dfs.net.rpc.wrong_cluster import difference
+from dfs.rules.levels import FLOOR, LEVELS, OURS
 from dfs.runtime import Env
-from dfs.upgrade.levels import FLOOR, LEVELS, OURS
 
 log = logging.getLogger(__name__)
 

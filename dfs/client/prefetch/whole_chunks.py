@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 import trio
 
-from dfs.client.chunks._hedging import ReadKind, kind_of
 from dfs.client.chunks.batched_reads import read_chunks
 from dfs.client.chunks.fetching import report_damage
+from dfs.client.chunks.hedging import ReadKind, kind_of
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import READS_MAX, ChunksUsed, ReadChunks

@@ -24,7 +24,7 @@ from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered
 from dfs.messages.remains import Predecessor
-from dfs.namespace.records import Inode
+from dfs.rules.namespace.records import Inode
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.network import Buffer
 

@@ -19,7 +19,6 @@ from functools import partial
 
 import trio
 
-from dfs._parallel import for_each
 from dfs.client.client import Client
 from dfs.client.file.credit import WriteCredit
 from dfs.client.masters.session import UNDONE, ClientSession
@@ -43,11 +42,12 @@ from dfs.messages.common import ROOT, Attributes, Done
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RESCUE_FOLDERS_MAX, Answer
 from dfs.messages.remains import DropRemains, Inherit, Inherited
-from dfs.rpc.calls import copy_of
-from dfs.rpc.codec import decode
+from dfs.net.rpc.calls import copy_of
+from dfs.net.rpc.codec import decode
+from dfs.rules.levels import REMAINS
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
-from dfs.upgrade.levels import REMAINS
+from dfs.tasks.parallel import for_each
 
 log = logging.getLogger(__name__)
 

@@ -27,7 +27,7 @@ from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.namespace.records import Inode
+from dfs.rules.namespace.records import Inode
 
 OPEN_FILES_MAX = 64
 CHANGED = "another client has changed it"

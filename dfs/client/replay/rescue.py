@@ -36,9 +36,9 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.erasure import Erased, FindErased
 from dfs.messages.metadata import Answer
 from dfs.messages.rows import Wanted
-from dfs.namespace import permissions, queries
-from dfs.namespace.storage_classes import key_of, when_restored
-from dfs.upgrade.levels import ERASED_INODES
+from dfs.rules.levels import ERASED_INODES
+from dfs.rules.namespace import permissions, queries
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 
 log = logging.getLogger(__name__)
 

@@ -23,11 +23,11 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from dfs.client._lanes.revocation import GrantedInodes
+from dfs.client.lanes.revocation import GrantedInodes
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, DirectoryEntry, DirectoryPage
 from dfs.messages.rows import InodeRows, Wanted
-from dfs.namespace.records import (
+from dfs.rules.namespace.records import (
     FIRST_COOKIE,
     Inode,
     cookies_of,
@@ -40,8 +40,8 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import (
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import (
     CONTENTS,
     DENTRIES,
     DIRINDEX,

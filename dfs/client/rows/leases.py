@@ -24,24 +24,24 @@ import trio
 from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
-from dfs.client.rows import _reports
-from dfs.client.rows._cluster_time import ClusterTime
-from dfs.client.rows._file_users import FileUser, LeaseWaits
-from dfs.client.rows._idle_ownership import IdleOwnership
-from dfs.client.rows._kept_names import KeptNames
-from dfs.client.rows._turns import Turns
+from dfs.client.rows import reports
 from dfs.client.rows.cache import HeldRows
+from dfs.client.rows.cluster_time import ClusterTime
 from dfs.client.rows.dependent_caches import Caches, NoCaches
+from dfs.client.rows.file_users import FileUser, LeaseWaits
+from dfs.client.rows.idle_ownership import IdleOwnership
 from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant, InodeStates
+from dfs.client.rows.kept_names import KeptNames
 from dfs.client.rows.small_files import SmallFiles
+from dfs.client.rows.turns import Turns
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import Registered
 from dfs.messages.operations import CloneChunks, Operation, SetAttributes, named
 from dfs.messages.rows import Changing, Recall, Recalled, ReturnLeases, Rows
-from dfs.namespace import queries
-from dfs.rpc import Connection, Handlers, Request
+from dfs.net.rpc import Connection, Handlers, Request
+from dfs.rules.namespace import queries
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 
@@ -728,11 +728,11 @@ class Leases:
         self.idle.answered()
         if not self.valid():
             self._invalidate_shared()
-        return _reports.packed(self._states, (*self.held, *self.caches.inodes(), *self._undropped))
+        return reports.packed(self._states, (*self.held, *self.caches.inodes(), *self._undropped))
 
     def proofs(self) -> dict[int, bytes]:
         """The proofs of ownership for a report. Inodes that are in use come first."""
-        return _reports.proofs(self._states, self.session.opens, PROOFS_MAX)
+        return reports.proofs(self._states, self.session.opens, PROOFS_MAX)
 
     def introduced(self, connection: Connection) -> None:
         """The leases were reported to the leader on this connection."""

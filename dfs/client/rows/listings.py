@@ -22,7 +22,7 @@ from dfs.client.rows.reader import RowReader, by_halves
 from dfs.errors import Failure
 from dfs.messages.metadata import DirectoryPage
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
+from dfs.rules.namespace import queries
 
 # The client asks for one entry more than a page has, to see whether any follow. That has to fit one
 # answer of the leader (`max_directory_page`): without a lease two answers do not make a page.

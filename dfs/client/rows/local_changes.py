@@ -50,12 +50,12 @@ from dfs.messages.operations import (
     named,
 )
 from dfs.messages.rows import Wanted
-from dfs.namespace import extents
-from dfs.namespace.operations import RULES
-from dfs.namespace.quotas import Use
-from dfs.namespace.records import Inode
-from dfs.namespace.rows import Rows
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.quotas import Use
+from dfs.rules.namespace.records import Inode
+from dfs.rules.namespace.rows import Rows
+from dfs.rules.namespace.tables import EXTENTS
 
 _T = TypeVar("_T")
 

@@ -23,8 +23,8 @@ from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import RoomTaken
 from dfs.messages.operations import TakeRoom
-from dfs.namespace.quotas import PROMISED, Use, uses
-from dfs.namespace.records import Inode
+from dfs.rules.namespace.quotas import PROMISED, Use, uses
+from dfs.rules.namespace.records import Inode
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock

@@ -1,7 +1,7 @@
 """Answers queries about the namespace from cached rows, and fetches the rows that are missing.
 
-A question is a function over rows (`dfs.namespace.queries`). If the rows held under leases do not
-suffice, the client asks the leader for all that the question needs, and answers from those rows
+A question is a function over rows (`dfs.rules.namespace.queries`). If the rows held under leases do
+not suffice, the client asks the leader for all that the question needs, and answers from those rows
 alone: so the answer is true of one moment, with or without leases. The leader does not know
 uncommitted changes. So these are committed first, and meanwhile nothing is changed here.
 """
@@ -20,19 +20,19 @@ import msgspec
 
 from dfs.client.masters.leader import Leader
 from dfs.client.meter import ClientMeter
-from dfs.client.rows._file_users import LeaseWait
-from dfs.client.rows._series import Series
 from dfs.client.rows.cache import HeldRows, Missing
+from dfs.client.rows.file_users import LeaseWait
 from dfs.client.rows.leases import Leases
+from dfs.client.rows.series import Series
 from dfs.config import Rpc
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.messages.common import Attributes
 from dfs.messages.rows import GetRows, Rows, Wanted
-from dfs.namespace import queries, snapshot_inodes
-from dfs.namespace.queries import inode_record
-from dfs.rpc import Connection
-from dfs.rpc.calls import copy_of
-from dfs.rpc.retry import Backoff
+from dfs.net.rpc import Connection
+from dfs.net.rpc.calls import copy_of
+from dfs.net.rpc.retry import Backoff
+from dfs.rules.namespace import queries, snapshot_inodes
+from dfs.rules.namespace.queries import inode_record
 from dfs.runtime import Env
 
 A = TypeVar("A")

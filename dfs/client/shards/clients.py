@@ -15,12 +15,12 @@ from typing import TypeVar
 
 import trio
 
-from dfs._parallel import for_each
 from dfs.client.client import SILENCE_S, Client, no_shard
 from dfs.client.replay.recovery import Recovery
 from dfs.errors import Code, Failure
 from dfs.messages.shards import Shard, Shards
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.tasks.parallel import for_each
 
 T = TypeVar("T")
 

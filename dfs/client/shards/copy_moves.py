@@ -1,8 +1,8 @@
 """Tells the shards of a move by copy that crosses their borders, so that it passes for no save.
 
 mv(1) removes the source, and what it replaces. A new file under such a name would look like its
-next version, and get its shares (`master.state.copy_moves`). Neither shard sees the other's half of
-the move, so each is told of its own. No name goes to another shard than its file's.
+next version, and get its shares (`master.state.files.copy_moves`). Neither shard sees the other's
+half of the move, so each is told of its own. No name goes to another shard than its file's.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from dfs.messages.identities import (
     GetIdentities,
 )
 from dfs.messages.operations import Rename
-from dfs.namespace.saves import is_new_version
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.saves import is_new_version
+from dfs.rules.namespace.shard_inodes import shard_of
 
 
 async def report(router: Client, rename: Rename) -> None:

@@ -6,7 +6,7 @@ import dataclasses
 
 from dfs import config as configuration
 from dfs.config.key_file import credential_masters, credential_volume
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 
 def for_credential(config: configuration.Client, key: bytes) -> configuration.Client:

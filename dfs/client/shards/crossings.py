@@ -1,4 +1,4 @@
-"""Follows junctions in both directions (`dfs.namespace.junctions`).
+"""Follows junctions in both directions (`dfs.rules.namespace.junctions`).
 
 A junction in a snapshot leads into the snapshot of the same name in the other shard (S9). If a
 junction leads nowhere, the error is EIO and never ENOENT, which would mean that all was deleted.
@@ -22,19 +22,19 @@ from typing import NamedTuple
 import trio
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.client.client import Client
 from dfs.client.shards.clients import ShardClients, unless_silent
 from dfs.client.snapshot_names import name_of
 from dfs.errors import NO_SNAPSHOT, Code, Failure, ignoring, os_failure, quoted
 from dfs.layout import ROOT_INODE
-from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.rows import Wanted
 from dfs.messages.shards import GetJunctions, Junctions
-from dfs.namespace.flags import STAND_IN
-from dfs.namespace.junctions import MOVED, UNUSABLE
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, is_history, present_of, slot_of
+from dfs.rules.namespace.flags import STAND_IN
+from dfs.rules.namespace.junctions import MOVED, UNUSABLE
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import SNAPSHOTS, in_slot, is_history, present_of, slot_of
 
 REMEMBERED = 65_536  # junctions that were crossed
 

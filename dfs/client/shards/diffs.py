@@ -16,9 +16,9 @@ from dfs.client.shards.clients import naming_shard
 from dfs.client.shards.places import Places
 from dfs.layout import ROOT_INODE
 from dfs.messages.snapshots import Snapshot
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import in_slot, slot_of
 
 Volumes = dict[int, bytes]  # the paths of junctions, by their volumes' roots
 

@@ -43,8 +43,8 @@ from dfs.messages.erasure import (
     Reference,
     names_in,
 )
-from dfs.namespace.shard_inodes import shard_of
-from dfs.upgrade.levels import ERASED_INODES
+from dfs.rules.levels import ERASED_INODES
+from dfs.rules.namespace.shard_inodes import shard_of
 
 NAMED_MAX = 10
 _Parts = dict[Client, PlanErasure]  # shard 0 first

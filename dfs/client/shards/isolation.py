@@ -18,8 +18,8 @@ from dfs.client.shards.clients import unless_silent
 from dfs.client.shards.crossings import stand_in_for
 from dfs.errors import Code, Failure, Refusal
 from dfs.messages.common import Attributes
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.shard_inodes import numbers, shard_of
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.shard_inodes import numbers, shard_of
 
 T = TypeVar("T")
 U = TypeVar("U")

@@ -23,8 +23,8 @@ from dfs.client.tree import Place, Tree, join
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
-from dfs.namespace.junctions import MOVE_RECORD
-from dfs.namespace.paths import HIDDEN
+from dfs.rules.namespace.junctions import MOVE_RECORD
+from dfs.rules.namespace.paths import HIDDEN
 
 MOVES, VOLUME, VERSIONS, UPLOADS = "moves", "volume", "versions", "uploads"
 FORMAT = "dfs-move 1"

@@ -20,7 +20,7 @@ from dfs.client.tree import Tree
 from dfs.errors import ignoring, quoted
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 
 class Twin(NamedTuple):

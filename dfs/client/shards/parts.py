@@ -13,7 +13,7 @@ from dfs.messages.locks import ENDLESS, Lock, LockKind
 from dfs.messages.operations import Operation
 from dfs.messages.rows import Changing
 from dfs.messages.sizes import NewSize
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 # Returns the client of an inode that is open, or has just been read.
 Owner = Callable[[int], Client]

@@ -24,9 +24,9 @@ from dfs.messages.names import GetNames, Names
 from dfs.messages.quotas import QuotaStatus
 from dfs.messages.shards import GetJunctions, Junction, Junctions
 from dfs.messages.volumes import VolumeStatus
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.shard_inodes import shard_of
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.shard_inodes import shard_of
 
 Row = TypeVar("Row", QuotaStatus, VolumeStatus)
 

@@ -22,11 +22,11 @@ import logging
 import math
 import stat
 
+from dfs.caches.lru import LruCache
 from dfs.client.client import Client
 from dfs.client.shards.clients import ShardClients
 from dfs.errors import Code, Failure, ignoring, quoted
-from dfs.lru import LruCache
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 log = logging.getLogger(__name__)
 

@@ -1,8 +1,8 @@
 """`Router` and `open_router`: the calls of a `Client`, for all shards of a cluster (S4).
 
 A call goes to the shard of the inode that it names, and one that names none to the first of
-`shards` (`_routing`). `shared` and `session` are those of shard 0, so code that uses them for an
-inode first asks `client_of`. Gateways never use `shared`: they have `dfs.client._services`.
+`shards` (`routing`). `shared` and `session` are those of shard 0, so code that uses them for an
+inode first asks `client_of`. Gateways never use `shared`: they have `dfs.client.services`.
 
 While the cluster has no other shard, each call goes straight to shard 0's client. Mounts make
 several calls for every request, so each method tests `_routes` itself, and spares a further call.
@@ -27,11 +27,11 @@ from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.opening import open_client
 from dfs.client.rows.dependent_caches import Caches
-from dfs.client.shards import _closed_past, _discarded, copy_moves, crossings, isolation
-from dfs.client.shards._routing import subject_of
+from dfs.client.shards import closed_past, copy_moves, crossings, discarded, isolation
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
 from dfs.client.shards.removals import RemovalOrder
+from dfs.client.shards.routing import subject_of
 from dfs.client.snapshot_names import link_target
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.layout import ROOT_INODE
@@ -49,12 +49,12 @@ from dfs.messages.operations import (
 )
 from dfs.messages.shards import Shards
 from dfs.messages.trash import BringBack
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.junctions import UNUSABLE
-from dfs.namespace.queries import Listed
-from dfs.namespace.shard_inodes import shard_of
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.junctions import UNUSABLE
+from dfs.rules.namespace.queries import Listed
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 T = TypeVar("T")
@@ -277,17 +277,17 @@ class Router(Client):
         is_mount = self.shared.kernel_caches
         try:
             if is_mount:
-                await _discarded.must_be_listable(client, inode, self._crossings.by_root.get)
+                await discarded.must_be_listable(client, inode, self._crossings.by_root.get)
             page = await client.read_directory(inode, after_cookie, limit)
         except Failure as failure:
             raise self._unless_volume(inode, failure) from None
         if client is not self._home:
             return page if after_cookie > 1 else self._with_parent(client, inode, page)
         junctions = _junctions(page.entries)
-        hidden = _discarded.possible_root(page.entries) if is_mount else 0
+        hidden = discarded.possible_root(page.entries) if is_mount else 0
         if not junctions and not hidden:
             return page
-        if hidden and not await _discarded.is_discarded(client, hidden):
+        if hidden and not await discarded.is_discarded(client, hidden):
             hidden = 0
         roots = await self._crossings.cross_all(inode, junctions)
         page = await client.read_directory(inode, after_cookie, limit)  # as it is after that wait
@@ -493,7 +493,7 @@ class Router(Client):
         if type(message) is BringBack and shard_of(message.to_directory) != shard_of(inode):
             raise _across_shards(errno.EXDEV)
         client = await self.client_in(shard_of(inode) if inode else self.shards[0])
-        message = await _closed_past.with_time_above(self._home, client, message)
+        message = await closed_past.with_time_above(self._home, client, message)
         return await client.cluster_call(message, answer, **how)
 
     # -- what concerns shard 0 alone

@@ -21,9 +21,9 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
 from dfs.messages.names import GetNames, Names
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.shard_inodes import shard_of
 
 PAGES_MAX = 100  # of the feed; after a longer pause it is cheaper to begin anew
 LISTED_FROM = 16  # junctions in one directory, from which it is listed to find the others

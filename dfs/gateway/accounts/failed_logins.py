@@ -31,8 +31,8 @@ from dfs.gateway.accounts.login_throttle import (
     Wrong,
 )
 from dfs.gateway.accounts.tokens import digest_of
-from dfs.periodic import Periodic
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 

@@ -27,11 +27,11 @@ from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.notices import Notice, Notices
 from dfs.gateway.accounts.outbox import Letter, MailServer
-from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
-from dfs.http import authorities
-from dfs.periodic import Periodic
+from dfs.gateway.common.steady_time import SteadyTime
+from dfs.net.http import authorities
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,8 @@ from dfs.admin import spreading
 from dfs.admin.volumes import Terms
 from dfs.client import Client
 from dfs.errors import Code, Failure
-from dfs.files._records.upkeep import Records
 from dfs.files.documents import Documents
+from dfs.files.records.upkeep import Records
 from dfs.files.user_files import Files
 from dfs.gateway.accounts.accounts import NUMBERS_FOLDER, Account, Accounts, Role
 from dfs.gateway.accounts.favourites import Favourites
@@ -26,8 +26,8 @@ from dfs.gateway.accounts.shares import Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Env
 
 TEAMS = "teams"  # `teams/INODE` has the gid of a team folder

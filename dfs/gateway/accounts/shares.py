@@ -21,16 +21,16 @@ from typing import Any, Literal
 
 import msgspec
 
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring
-from dfs.files._records.catalogue import share_keys
 from dfs.files.documents import Documents
-from dfs.gateway.accounts._link_terms import LinkTerms, Terms
+from dfs.files.records.catalogue import share_keys
 from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.link_terms import LinkTerms, Terms
 from dfs.gateway.accounts.tokens import Tokens, digest_of
-from dfs.gateway.common._cache_limit import CacheLimits
-from dfs.gateway.common._steady_time import SteadyTime
+from dfs.gateway.common.cache_limit import CacheLimits
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.runtime import Env
 
 UPLOADS = "uploads-"
@@ -58,9 +58,9 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     are as they were last stored, and only a file has a `folder`. `token` is the digest of the token
     with which it was made.
 
-    A share from before 0.10.0 has no identity until `dfs.gateway.web.shared_file_replacement` has
-    given it one. Its file belonged to `owner`, and `has_name` says whether `inode` had the name at
-    `seen_ns`.
+    A share from before 0.10.0 has no identity until
+    `dfs.gateway.web.sharing.shared_file_replacement` has given it one. Its file belonged to
+    `owner`, and `has_name` says whether `inode` had the name at `seen_ns`.
     """
 
     id: str
@@ -129,7 +129,7 @@ class Shares:
         """Return the share as a new link, and the link's token."""
         token = self._env.random.token(TOKEN_BYTES).hex()
         digest = digest_of(token)
-        id, key = digest[: 2 * ID_BYTES], _services.cluster_keys(self._client)[0]
+        id, key = digest[: 2 * ID_BYTES], services.cluster_keys(self._client)[0]
         fields = {"digest": UPLOADS * bool(share.files_max) + digest}
         return msgspec.structs.replace(
             share, id=id, sealed=_masked(token, key, id), **fields
@@ -137,7 +137,7 @@ class Shares:
 
     def token_of(self, link: Share) -> str:
         """Return a link's token; "" if it was made before 0.9.0, or with a key that is gone."""
-        found = (_masked(link.sealed, key, link.id) for key in _services.cluster_keys(self._client))
+        found = (_masked(link.sealed, key, link.id) for key in services.cluster_keys(self._client))
         return next((one for one in found if one and _bare_digest(link) == digest_of(one)), "")
 
     async def add(self, share: Share) -> None:

@@ -12,11 +12,11 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from dfs.files.user_files import Files, attribute_of
-from dfs.gateway.accounts._team_trees import Change, TeamGrant
 from dfs.gateway.accounts.registry import Registry
+from dfs.gateway.accounts.team_trees import Change, TeamGrant
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 
 
 async def make_team_folder(

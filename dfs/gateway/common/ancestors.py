@@ -11,13 +11,13 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import NamedTuple
 
+from dfs.caches.lru import LruCache
 from dfs.client import Client
 from dfs.client.shards.places import names_of
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.user_files import is_errno
 from dfs.layout import PATH_MAX_BYTES
-from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 
 REMEMBERED = 50_000

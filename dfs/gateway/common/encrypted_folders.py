@@ -1,4 +1,4 @@
-"""Recognizes end-to-end encrypted folders by their mark (`dfs.crypt.marks`). No gateway has a key.
+"""Recognizes end-to-end encrypted folders by their mark (`dfs.remote.crypt.marks`). No gateway has a key.
 
 Gateways use this only to spare people mistakes and meaningless results (E6).
 """
@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import errno
 
-from dfs.client import Client, _services
-from dfs.crypt.marks import CONFIG_NAME, MARK, belongs_in_encrypted
+from dfs.client import Client, services
 from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import ROOT
+from dfs.remote.crypt.marks import CONFIG_NAME, MARK, belongs_in_encrypted
 
 
 async def is_marked(client: Client, folder: int) -> bool:
     """Whether it is the top of an encrypted folder."""
-    if not _services.lacks_xattrs(client, folder):
+    if not services.lacks_xattrs(client, folder):
         with ignoring(errno.ENODATA, errno.ENOENT):
             await client.get_xattr(folder, MARK, ROOT)
             return True

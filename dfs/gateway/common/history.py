@@ -29,13 +29,13 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.names import GetNames, Names
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
-from dfs.namespace import saves
-from dfs.namespace._program_names import document_of
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, may, owns
-from dfs.namespace.saves import GAP_NS
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.snapshot_inodes import in_slot, present_of, slot_of
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import EXECUTE, READ, may, owns
+from dfs.rules.namespace.program_names import document_of
+from dfs.rules.namespace.saves import GAP_NS
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.snapshot_inodes import in_slot, present_of, slot_of
 from dfs.runtime import Env
 
 OPENINGS = 10  # attempts, because the leader may be moving the file to the trash

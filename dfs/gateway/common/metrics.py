@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from prometheus_client.core import Metric
 
-from dfs.metrics.families import counter
+from dfs.daemon.metrics.families import counter
 
 
 class Meter:

@@ -10,11 +10,11 @@ from typing import NoReturn, TypeVar
 
 import trio
 
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.client.shards.isolation import used_clients
 from dfs.errors import Code, Failure, Refusal
-from dfs.http.connection import Response
 from dfs.messages.common import Attributes
+from dfs.net.http.connection import Response
 
 T = TypeVar("T")
 
@@ -29,12 +29,12 @@ class MirrorError(Failure):
 
 
 def is_mirror(client: Client) -> bool:
-    return _services.own_mirror_deadline_ns(client) > 0
+    return services.own_mirror_deadline_ns(client) > 0
 
 
 def promotions_of(client: Client, inode: int = 0) -> int:
     """Return the forced promotions of the shard that has the inode."""
-    return _services.promotions(client, inode)
+    return services.promotions(client, inode)
 
 
 def version_of(file: Attributes, promotions: int) -> int:
@@ -48,7 +48,7 @@ def version_of(file: Attributes, promotions: int) -> int:
 def must_be_current(client: Client) -> None:
     """Raise MirrorError if the mirror is too far behind: it may lack a revocation (M11)."""
     for shard in used_clients(client):
-        deadline_ns = _services.own_mirror_deadline_ns(shard)
+        deadline_ns = services.own_mirror_deadline_ns(shard)
         if deadline_ns and shard.now_ns() > deadline_ns:
             raise MirrorError("This site is a mirror, and too far behind its source")
 

@@ -10,19 +10,19 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs import config
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
+from dfs.daemon.metrics.families import Collector
+from dfs.daemon.metrics.jobs import JobMetrics
+from dfs.daemon.metrics.monitor import Monitor
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.common.mirror import unless_mirror
-from dfs.http.proxies import Proxies
-from dfs.http.server import Server
-from dfs.http.tls import Certificate
-from dfs.metrics.families import Collector
-from dfs.metrics.jobs import JobMetrics
-from dfs.metrics.monitor import Monitor
-from dfs.periodic import Periodic
+from dfs.net.http.proxies import Proxies
+from dfs.net.http.server import Server
+from dfs.net.http.tls import Certificate
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 
@@ -71,7 +71,7 @@ async def serve(
     async with open_router(env, settings, description, sync=False, orders_removals=False) as client:
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
-        _services.limit_row_cache(
+        services.limit_row_cache(
             client, size_bytes=settings.gateway.names_bytes, decoded_rows=DECODED_ROWS
         )
         job_metrics = JobMetrics((*service.jobs, *service.reading_jobs))

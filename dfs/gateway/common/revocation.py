@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Self
 
 from dfs.errors import Failure, os_failure
-from dfs.http.connection import PIECE_BYTES, Body, Pieces, Request, Response
+from dfs.net.http.connection import PIECE_BYTES, Body, Pieces, Request, Response
 from dfs.runtime import Buffer, Env
 
 CHECK_EVERY_S = 0.05  # so most requests need no second check

@@ -32,10 +32,10 @@ from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import ListLost, LostNames
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.flags import STAND_IN
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.flags import STAND_IN
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
 T = TypeVar("T")
 U = TypeVar("U")

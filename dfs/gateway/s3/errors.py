@@ -6,8 +6,8 @@ import errno
 
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure, Refusal
-from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
+from dfs.gateway.common.rates import RateLimitError
 
 _STATUS = {
     "AccessDenied": 403,

@@ -8,22 +8,22 @@ from __future__ import annotations
 
 import logging
 
-from dfs.audit.events import EventSender
 from dfs.client import Client, origin
 from dfs.client.shards.isolation import one_request
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
+from dfs.files.audit.events import EventSender
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.system_users import Machine
-from dfs.gateway.common._cache_limit import CacheLimits
-from dfs.gateway.common._rates import Pace
+from dfs.gateway.common.cache_limit import CacheLimits
 from dfs.gateway.common.mirror import must_be_current, unless_behind
+from dfs.gateway.common.rates import Pace
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import _caching, _sts, _unsupported, cors, routing
+from dfs.gateway.s3.api import caching, cors, routing, sts, unsupported
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
-from dfs.gateway.s3.auth import _session_tokens, sigv2, sigv4
+from dfs.gateway.s3.auth import session_tokens, sigv2, sigv4
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.auth.sigv4 import ChunkSigner
@@ -38,7 +38,7 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.uploads import Uploads
 from dfs.gateway.s3.store.versions import Versions
 from dfs.gateway.s3.times import http_time
-from dfs.http.connection import Request, Response
+from dfs.net.http.connection import Request, Response
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -71,7 +71,7 @@ class Gateway:
         env: Env,
         client: Client,
         domains: tuple[str, ...] = (),
-        verify_token: _sts.VerifyToken | None = None,
+        verify_token: sts.VerifyToken | None = None,
         machine: Machine | None = None,
     ) -> None:
         self._env, self._client, self._domains = env, client, domains
@@ -87,7 +87,7 @@ class Gateway:
         self.parts = Parts(
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
-        self._sts = _sts.TokenService(
+        self._sts = sts.TokenService(
             env, self.parts.key_ring, self.parts.rate_limiter, verify_token
         )
         self._cache_limits = CacheLimits(env, client)
@@ -126,15 +126,15 @@ class Gateway:
             bucket, key = routing.place_of(request, self._domains)
             if request.method == "OPTIONS":
                 response = await self._preflight(request, bucket)
-            elif not bucket and _sts.is_meant(request):
-                operation, refusal = "STS", _sts.refusal
+            elif not bucket and sts.is_meant(request):
+                operation, refusal = "STS", sts.refusal
                 response = await self._sts.answer(request)
             else:
                 if "origin" in request.headers:
                     request.for_pages = await self._for_pages(request, bucket)
                 operation, handler = routing.operation_of(request, bucket, key)
-                _unsupported.refuse(request, operation)
-                if _caching.may_be_public(request, operation):
+                unsupported.refuse(request, operation)
+                if caching.may_be_public(request, operation):
                     limit_s = await self._cache_limits.seconds()
                 guard = TransferGuard(self._env, lambda: call.is_still_allowed())
                 guard.guard_request(request)  # before the call takes the body
@@ -156,7 +156,7 @@ class Gateway:
             log.exception("%s: answering %s %s", self._env.name, request.method, request.raw_path)
             response = refusal(request, S3Error("InternalError", "this program failed to answer"))
         response.headers = request.for_pages | response.headers
-        _caching.mark(request, begun, response, limit_s)
+        caching.mark(request, begun, response, limit_s)
         return operation, response
 
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
@@ -179,7 +179,7 @@ class Gateway:
     async def identify(self, request: Request) -> tuple[Identity, ChunkSigner | None]:
         """The user who has signed the request. Raises S3Error."""
         now_s = self._env.clock.wall_ns() / 1e9
-        ring, token = self.parts.key_ring, _session_tokens.token_of(request)
+        ring, token = self.parts.key_ring, session_tokens.token_of(request)
         older = sigv2.claim_of(request)
         if older is not None:
             key = await ring.signer(older.access_key, token)

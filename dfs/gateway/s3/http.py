@@ -8,8 +8,8 @@ import h11
 
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.errors import S3Error
-from dfs.http import connection
-from dfs.http.connection import (
+from dfs.net.http import connection
+from dfs.net.http.connection import (
     Request,
     Response,
     chunk,

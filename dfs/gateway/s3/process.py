@@ -12,15 +12,15 @@ from dfs.client import Client
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.election import Holder
 from dfs.gateway.common.process import Listening, Service, serve
-from dfs.gateway.s3.api._sts import VerifyToken
+from dfs.gateway.s3.api.sts import VerifyToken
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.server import Server
-from dfs.gateway.s3.store._upkeep import Upkeep
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import DAY_S, Expiry
 from dfs.gateway.s3.store.notifications import Delivery
-from dfs.http.proxies import Proxies
-from dfs.http.tls import Certificate
+from dfs.gateway.s3.store.upkeep import Upkeep
+from dfs.net.http.proxies import Proxies
+from dfs.net.http.tls import Certificate
 from dfs.runtime import Env
 
 

@@ -8,11 +8,11 @@ from dfs.errors import Refusal
 from dfs.gateway.s3 import http, xml
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.gateway import Gateway
-from dfs.http import server
-from dfs.http.connection import Request, Response
-from dfs.http.proxies import Proxies
-from dfs.http.server import CONNECTIONS_MAX
-from dfs.http.tls import Certificate
+from dfs.net.http import server
+from dfs.net.http.connection import Request, Response
+from dfs.net.http.proxies import Proxies
+from dfs.net.http.server import CONNECTIONS_MAX
+from dfs.net.http.tls import Certificate
 from dfs.runtime import Env
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape, quoteattr
 
-from dfs.gateway.s3 import _elements
+from dfs.gateway.s3 import elements
 from dfs.gateway.s3.errors import S3Error
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -74,7 +74,7 @@ def read(body: bytes, root: str) -> dict[str, Any]:
         raise S3Error("MalformedXML", f"the document cannot be read: {error}") from None
     if _name(element) != root:
         raise S3Error("MalformedXML", f"the document is {_name(element)}, expected {root}")
-    _elements.check(root, found)
+    elements.check(root, found)
     return found if isinstance(found, dict) else {}
 
 

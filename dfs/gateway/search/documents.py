@@ -1,7 +1,7 @@
 """Turns a file into a `Document`: its names, labels, attributes and text.
 
 Labels say in which folders it is (`p`), which inode (`i`) and kind (`k`) it is, who owns it (`o`),
-and who may perhaps read it (`u`, `g`, `a`). `_tags` adds those of tags and metadata. Contents that
+and who may perhaps read it (`u`, `g`, `a`). `tags` adds those of tags and metadata. Contents that
 S3 or a storage class encrypts are left out, since the index is not encrypted.
 """
 
@@ -21,17 +21,17 @@ from dfs.files.encrypted import record_if_encrypted
 from dfs.files.user_files import Files, attribute_of, is_errno
 from dfs.gateway.common.media_types import kinds_of, type_of
 from dfs.gateway.search import words
-from dfs.gateway.search._recency import arrived_ns
-from dfs.gateway.search._tags import IGNORE, Tags, read_tags
 from dfs.gateway.search.engine import Document
 from dfs.gateway.search.folders import Folder, inside
+from dfs.gateway.search.recency import arrived_ns
+from dfs.gateway.search.tags import IGNORE, Tags, read_tags
 from dfs.gateway.workers import extraction
 from dfs.gateway.workers.plain_text import decoded
 from dfs.gateway.workers.pool import MissingLibraryError, Workers
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.namespace import acls
-from dfs.namespace.permissions import READ
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.permissions import READ
+from dfs.rules.namespace.storage_classes import key_of
 
 FOLDER = "kfolder"
 SNIFFED_BYTES, PLAIN_MAX_BYTES, STORED_LETTERS = 16 << 10, 2 << 20, 32 << 10

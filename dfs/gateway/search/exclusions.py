@@ -9,7 +9,7 @@ from dfs.client.shards.volume_index import VolumeIndex
 from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.common.encrypted_folders import is_marked
 from dfs.gateway.search.documents import Reader
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 LOOK_S = 2.0
 

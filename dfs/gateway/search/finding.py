@@ -22,9 +22,7 @@ from typing import NamedTuple
 
 import trio
 
-from dfs._parallel import for_each
-from dfs._search_query import QUESTION_MAX
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.volume_index import VolumeIndex
 from dfs.daemon import memory_budget
@@ -35,11 +33,13 @@ from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.media_types import kinds_of
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.search import words
-from dfs.gateway.search._recency import arrived_ns
+from dfs.gateway.search.recency import arrived_ns
 from dfs.messages.common import Credentials
 from dfs.messages.search import GetSearch, Hit, Hits, Reach, Search, SearchStatus
-from dfs.namespace.permissions import EXECUTE, READ
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.search_query import QUESTION_MAX
+from dfs.tasks.parallel import for_each
 
 log = logging.getLogger(__name__)
 
@@ -223,7 +223,7 @@ class Searcher:
                 offset=offset,
                 limit=limit,
             )
-            answer = await _services.call_server(
+            answer = await services.call_server(
                 self.client, self._shard, address, asked, timeout_s=ANSWER_S
             )
             assert isinstance(answer, Hits)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from dfs.messages.common import Credentials
-from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.permissions import EXECUTE, READ, may
 
 CACHED_LABELS = 1_000_000
 

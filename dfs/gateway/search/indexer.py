@@ -25,8 +25,7 @@ from typing import TypeVar
 
 import msgspec
 
-from dfs._parallel import for_each
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.errors import ChangedError, Code, Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.gateway.common.encrypted_folders import is_marked
@@ -40,10 +39,11 @@ from dfs.gateway.search.purging import Purger
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.queries import Listed
-from dfs.periodic import Periodic
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.queries import Listed
+from dfs.tasks.parallel import for_each
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -205,7 +205,7 @@ class Indexer:
     async def _follow(self) -> None:
         progress, has_more = self._progress, True
         waits = progress.is_whole and not self._waiting and not progress.unlisted
-        cleaning = _services.own_cleaning(self._client)
+        cleaning = services.own_cleaning(self._client)
         waits = waits and not self._purger.is_busy
         while has_more and len(self._waiting) < WAITING_MAX:
             asked = GetChanges(progress.feed, progress.number, waits, True)

@@ -14,7 +14,7 @@ import msgspec
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import FORMAT, PROGRESS, Document, Query
 from dfs.gateway.search.words import Term
-from dfs.http import json_client
+from dfs.net.http import json_client
 
 log = logging.getLogger(__name__)
 

@@ -10,17 +10,17 @@ from functools import partial
 import trio
 
 from dfs import config
-from dfs.client import _services
+from dfs.client import services
 from dfs.client.masters.direct_queries import endpoint_of
 from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
+from dfs.daemon.metrics.jobs import JobMetrics
+from dfs.daemon.metrics.monitor import Monitor
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import Engine
 from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.service import Service
-from dfs.metrics.jobs import JobMetrics
-from dfs.metrics.monitor import Monitor
-from dfs.rpc import serve
+from dfs.net.rpc import serve
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -68,7 +68,7 @@ async def run(
         try:
             listening = partial(
                 serve,
-                endpoint_of(env, _services.own_config(client)),
+                endpoint_of(env, services.own_config(client)),
                 wanted.listen,
                 service.handlers(),
             )

@@ -13,7 +13,8 @@ from functools import partial
 import msgspec
 from prometheus_client.core import Metric
 
-from dfs.client import Client, _services
+from dfs.client import Client, services
+from dfs.daemon.metrics.families import counter, gauge
 from dfs.errors import Code, Failure
 from dfs.gateway.search import words
 from dfs.gateway.search.documents import STORED_LETTERS, Stored, reader_labels
@@ -22,10 +23,9 @@ from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.indexer import Indexer
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.search import REPORT_S, Candidates, Hit, Hits, Search, SearchExactly, SearchReport
-from dfs.metrics.families import counter, gauge
-from dfs.namespace.permissions import READ, may
-from dfs.periodic import Periodic
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace.permissions import READ, may
+from dfs.tasks.periodic import Periodic
 
 LIMIT_MAX, WINDOW = 1001, 10_000  # hits of one answer, and of all pages
 LONG_SNIPPETS_LETTERS = 4 << 20  # searched for the snippets of one answer, beyond the files' starts
@@ -181,7 +181,7 @@ class Service:
             indexer.problem,
             indexer.cleaning.done,
         )
-        await _services.report_to_own_leader(self._client, report)
+        await services.report_to_own_leader(self._client, report)
 
     def collect(self) -> Iterator[Metric]:
         indexer = self.indexer

@@ -11,7 +11,7 @@ from importlib import resources
 
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import not_found
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "

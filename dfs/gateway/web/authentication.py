@@ -16,7 +16,7 @@ from dfs.gateway.accounts import sessions, tokens
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.parts import Parts
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 COOKIE, LOCAL_COOKIE = "__Host-dfs", "dfs-local"
 COOKIE_S = 400 * 86_400  # the most that browsers allow; the session's document says when it ends

@@ -13,23 +13,23 @@ from urllib.parse import quote
 import msgspec
 
 from dfs.client import origin
-from dfs.crypt import marks
 from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
 from dfs.gateway.accounts.principal import Principal
-from dfs.gateway.common._rates import Pace
 from dfs.gateway.common.encrypted_folders import is_plain_in_encrypted
 from dfs.gateway.common.mirror import promotions_of
+from dfs.gateway.common.rates import Pace
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.web import authentication
 from dfs.gateway.web.conditions import Conditions
 from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.parts import Parts
-from dfs.http.connection import FIRST_BYTES, Request, Response
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
-from dfs.namespace.shard_inodes import shard_of
+from dfs.net.http.connection import FIRST_BYTES, Request, Response
+from dfs.remote.crypt import marks
+from dfs.rules.namespace.shard_inodes import shard_of
 
 access_log = logging.getLogger("dfs.web.access")
 

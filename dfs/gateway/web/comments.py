@@ -16,20 +16,20 @@ import msgspec
 from dfs.client import Client
 from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
-from dfs.files._records.catalogue import anchor_keys, identity_key, name_key
 from dfs.files.documents import Documents
 from dfs.files.identities import IdentityFinder
+from dfs.files.records.catalogue import anchor_keys, identity_key, name_key
 from dfs.files.trees import Item
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.common.election import Turn
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web._expired_records import is_gone_for_good
-from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
+from dfs.gateway.web.expired_records import is_gone_for_good
+from dfs.gateway.web.sharing.shared_file_replacement import RECORD_S, Replacements
 from dfs.messages.names import GetNames, Names
-from dfs.periodic import Periodic
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 
 class Comment(msgspec.Struct, frozen=True):

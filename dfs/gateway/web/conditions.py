@@ -15,8 +15,8 @@ import msgspec
 from dfs.errors import os_failure
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.errors import WebError
-from dfs.http.ranges import byte_range
 from dfs.messages.common import Attributes
+from dfs.net.http.ranges import byte_range
 
 OnConflict = Literal["fail", "replace", "keep_both"]
 

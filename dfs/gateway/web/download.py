@@ -17,8 +17,8 @@ from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import Conditions, range_of
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.workers.plain_text import charset_of
-from dfs.http.connection import Response
 from dfs.messages.common import Attributes, Credentials
+from dfs.net.http.connection import Response
 
 FILE_POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox"
 # The browser's own player fetches the file again, which a page without an origin may not.

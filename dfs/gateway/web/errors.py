@@ -8,10 +8,10 @@ import logging
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import ONLY_S3, Code, Failure, Refusal
 from dfs.files.encrypted import EncryptedError
-from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
+from dfs.gateway.common.rates import RateLimitError
 from dfs.gateway.workers.pool import MissingLibraryError
-from dfs.http.server import OVERLOADED
+from dfs.net.http.server import OVERLOADED
 
 log = logging.getLogger(__name__)
 

@@ -15,18 +15,18 @@ from itertools import pairwise
 
 import trio
 
+from dfs.caches.lru import LruCache
 from dfs.client import Client
 from dfs.client.feed import Cursor
 from dfs.client.shards import places
 from dfs.gateway.common.ancestors import DEPTH_MAX, REMEMBERED, Ancestry, AncestryFinder
 from dfs.layout import ROOT_INODE
-from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
 from dfs.messages.names import GetNames, Names
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 POLL_S = 0.1  # at least, between two requests that wait at a leader

@@ -14,8 +14,8 @@ from dfs.files.user_files import listed
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call, number_of
 from dfs.gateway.web.errors import WebError, not_found
-from dfs.namespace.flags import check_not_junction
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.flags import check_not_junction
+from dfs.rules.namespace.permissions import EXECUTE, READ
 
 PAGE = 1000
 

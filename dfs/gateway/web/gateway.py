@@ -24,10 +24,10 @@ from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import render
 from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.routes import ROUTES, Router
-from dfs.http import server
-from dfs.http.connection import Request, Response
-from dfs.http.proxies import Proxies
-from dfs.http.tls import Certificate
+from dfs.net.http import server
+from dfs.net.http.connection import Request, Response
+from dfs.net.http.proxies import Proxies
+from dfs.net.http.tls import Certificate
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.second_factor import Factors
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.web.errors import WebError
-from dfs.http.proxies import network_of
+from dfs.net.http.proxies import network_of
 from dfs.runtime import Env
 
 FREE_FOR_ADDRESS = 30

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dfs.gateway.web.errors import invalid
-from dfs.http.connection import Body
-from dfs.http.forms import FormReader
+from dfs.net.http.connection import Body
+from dfs.net.http.forms import FormReader
 
 FIELDS_MAX = 16
 FIELD_MAX_BYTES = 8 << 10

@@ -3,7 +3,7 @@
 A lock lies on a name in a folder, since saving gives a file another inode. The locks of one name
 are a document at `locks/FOLDER-DIGEST`. Mounts and S3 do not know them. A change is checked just
 before it is made, so one that is under way when a lock is taken may still be made. A lock
-counts only while its holder could take it again (`dfs.gateway.web.holdings`).
+counts only while its holder could take it again (`dfs.gateway.web.sharing.holdings`).
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import spellings
 from dfs.gateway.web.errors import WebError
 from dfs.messages.common import Credentials
-from dfs.namespace.permissions import may
-from dfs.periodic import Periodic
+from dfs.rules.namespace.permissions import may
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 LASTS_S = 3600
 EACH_MAX, SHARED_MAX = 500, 20  # locks of one person, and on one name

@@ -8,11 +8,11 @@ from functools import partial
 from urllib.parse import urlsplit
 from weakref import WeakSet
 
-from dfs.audit.events import EventSender
 from dfs.client import Client
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.places import volume_on
 from dfs.client.shards.volume_index import VolumeIndex
+from dfs.files.audit.events import EventSender
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.invitations import Invitations
@@ -24,24 +24,24 @@ from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
-from dfs.gateway.common._cache_limit import CacheLimits
-from dfs.gateway.common._rates import RateLimiter
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
+from dfs.gateway.common.cache_limit import CacheLimits
+from dfs.gateway.common.rates import RateLimiter
 from dfs.gateway.common.rights import Finder, Node, Right
-from dfs.gateway.people.identities import Identities
-from dfs.gateway.people.management import People
-from dfs.gateway.web._alert_notices import AlertNotices
+from dfs.gateway.identity.identities import Identities
+from dfs.gateway.identity.management import People
+from dfs.gateway.web.alert_notices import AlertNotices
 from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.editing.log import Logs
-from dfs.gateway.web.holdings import Holdings, PermittedNotices
-from dfs.gateway.web.jobs import Jobs
+from dfs.gateway.web.jobs.job_records import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
 from dfs.gateway.web.name_locks import NameLocks
-from dfs.gateway.web.share_rights import ShareRights, reached
-from dfs.gateway.web.shared_names import Received, SharedNames
-from dfs.gateway.web.staged_backups import StagedBackups
+from dfs.gateway.web.previews.thumbnails import Thumbnails
+from dfs.gateway.web.sharing.holdings import Holdings, PermittedNotices
+from dfs.gateway.web.sharing.share_rights import ShareRights, reached
+from dfs.gateway.web.sharing.shared_names import Received, SharedNames
+from dfs.gateway.web.sharing.staged_backups import StagedBackups
 from dfs.gateway.web.sync.outlines import Outlines
-from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
 from dfs.gateway.web.waiting import Feeds
 from dfs.gateway.workers.pool import Workers
@@ -88,7 +88,7 @@ class Parts:
         self.events = EventSender(client, "web gateway")
         self.edits = Logs(env, client)
         self.thumbnails = Thumbnails(env)
-        self.markdown = Workers(env, "dfs.gateway.web.markdown")
+        self.markdown = Workers(env, "dfs.gateway.web.previews.markdown")
         self.extraction = Workers(env, "dfs.gateway.workers.extraction")
         self.feeds = Feeds(env, client)
         self.feed = self.feeds.of(0)

@@ -9,14 +9,14 @@ from dfs.client import Client
 from dfs.gateway.accounts.mail import MailSender
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.process import Listening, Service, serve
-from dfs.gateway.web._expired_records import ExpiredRecords
 from dfs.gateway.web.admin.charts import Samples
 from dfs.gateway.web.editing.saver import Saver
+from dfs.gateway.web.expired_records import ExpiredRecords
 from dfs.gateway.web.gateway import Gateway, Server
 from dfs.gateway.web.parts import Parts
-from dfs.http.tls import Certificate
-from dfs.periodic import Periodic
+from dfs.net.http.tls import Certificate
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 
 async def run(

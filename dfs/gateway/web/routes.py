@@ -8,15 +8,13 @@ from typing import get_origin
 from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
-from dfs.gateway.web.admin import _access, cluster, storage, tenants, trail, usage
+from dfs.gateway.web.admin import access, cluster, storage, tenants, trail, usage
 from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
-    _exact_search,
-    _rewinding,
-    _s3_keys,
     comments,
     content,
     credentials,
+    exact_search,
     files,
     jobs,
     marks,
@@ -25,6 +23,8 @@ from dfs.gateway.web.api import (
     people,
     posix,
     previews,
+    rewinding,
+    s3_keys,
     search,
     shares,
     shortcuts,
@@ -40,7 +40,7 @@ from dfs.gateway.web.editing import calls as editing
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import account, links, login, provider_login
 from dfs.gateway.web.sync import batches, confirmations, contents, erasures, following
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 # The first route that fits is taken.
 ROUTES: tuple[Route, ...] = (
@@ -55,7 +55,7 @@ ROUTES: tuple[Route, ...] = (
     # -- people
     *people.ROUTES,
     *credentials.ROUTES,
-    *_s3_keys.ROUTES,
+    *s3_keys.ROUTES,
     *login.ROUTES,
     *provider_login.ROUTES,
     *account.ROUTES,
@@ -69,7 +69,7 @@ ROUTES: tuple[Route, ...] = (
     *confirmations.ROUTES,
     *erasures.ROUTES,
     *search.ROUTES,
-    *_exact_search.ROUTES,
+    *exact_search.ROUTES,
     *previews.ROUTES,
     *sizes.ROUTES,
     *comments.ROUTES,
@@ -80,12 +80,12 @@ ROUTES: tuple[Route, ...] = (
     # -- jobs, trash, search, news
     *jobs.ROUTES,
     *trash.ROUTES,
-    *_rewinding.ROUTES,
+    *rewinding.ROUTES,
     *dav.ROUTES,
     # -- administrators
     *(
         route
-        for one in (cluster, tenants, usage, managing, storage, _access)
+        for one in (cluster, tenants, usage, managing, storage, access)
         for page in one.PAGES
         for route in page.routes()
     ),

@@ -21,9 +21,9 @@ from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.folders import must_be_folder
-from dfs.http.connection import FIRST_BYTES, Body
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import SetAttributes
+from dfs.net.http.connection import FIRST_BYTES, Body
 
 NUMBERS_MAX = 1000  # of files that are kept beside one with the same name
 MODE = 0o666  # of a new file, less the umask

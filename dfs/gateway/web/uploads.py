@@ -28,15 +28,15 @@ from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
 from dfs.files.user_files import Files
-from dfs.gateway.common._steady_time import SteadyTime
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename
-from dfs.namespace.queries import Listed
-from dfs.namespace.shard_inodes import numbers, shard_of
-from dfs.periodic import Periodic
+from dfs.rules.namespace.queries import Listed
+from dfs.rules.namespace.shard_inodes import numbers, shard_of
 from dfs.runtime import Buffer, Env
+from dfs.tasks.periodic import Periodic
 
 CHUNK_BYTES = 8 << 20  # doubled until a file has `CHUNKS_MAX` pieces at most
 CHUNKS_MAX = 10_000

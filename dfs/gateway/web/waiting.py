@@ -19,12 +19,12 @@ from typing import TypeVar
 
 import trio
 
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.client.feed import AWAY, Cursor, Positions
 from dfs.client.shards.isolation import is_away, unless_away
 from dfs.errors import Code, Failure
 from dfs.gateway.web.feed_reader import POLL_S, Feed, Page, Permissions
-from dfs.namespace.shard_inodes import numbers
+from dfs.rules.namespace.shard_inodes import numbers
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -141,7 +141,7 @@ class Feeds:
                 self._followed[shard] = None
                 # It outlives this request, so it must not have the request's context.
                 follow = partial(self._follow, shard)
-                contextvars.Context().run(_services.start_task, self._client, follow)
+                contextvars.Context().run(services.start_task, self._client, follow)
         try:
             yield waiter
         finally:

@@ -34,11 +34,11 @@ from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import RETRY, WebError
 from dfs.gateway.web.folders import entries
 from dfs.gateway.web.zip_format import ZipEntry
-from dfs.http.connection import Response
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.audit import EVENTS_MAX
 from dfs.messages.common import Attributes, Credentials
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.net.http.connection import Response
+from dfs.rules.namespace.permissions import EXECUTE, READ
 from dfs.runtime import Buffer
 
 log = logging.getLogger(__name__)

@@ -22,20 +22,20 @@ from functools import cached_property
 
 import xxhash
 
-from dfs.runtime._disk_errors import failed_close
 from dfs.runtime.disk import DeviceActivity, DiskSpace, Encryption
+from dfs.runtime.disk_errors import failed_close
 from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
-from dfs.runtime.real import _devices
-from dfs.runtime.real._names import (
+from dfs.runtime.real import devices
+from dfs.runtime.real.encryption import encryption
+from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
+from dfs.runtime.real.names import (
     changing_directory,
     close_unchanged,
     exists,
     lacks_inodes,
     name_lack_of_inodes,
 )
-from dfs.runtime.real.encryption import encryption
-from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 from dfs.runtime.real.private_files import open_private
 
 IOV_MAX = os.sysconf("SC_IOV_MAX")
@@ -245,7 +245,7 @@ class RealDisk:
     def __init__(self, sync_delay_s: float = 0.0) -> None:
         self._sync_delay_s = sync_delay_s
         self._locks: list[int] = []
-        self._storage = _devices.StorageNames()
+        self._storage = devices.StorageNames()
 
     def boot(self) -> int:
         with open(_BOOT_ID, "rb") as file:
@@ -345,7 +345,7 @@ class RealDisk:
         )
 
     def activity(self, file_system: str) -> DeviceActivity | None:
-        return _devices.activity(file_system)
+        return devices.activity(file_system)
 
     @cached_property
     def _kernel(self) -> int:

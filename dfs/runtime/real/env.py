@@ -15,10 +15,10 @@ import outcome
 import trio
 
 from dfs.runtime.env import Usage
-from dfs.runtime.real._short_jobs import start_job
 from dfs.runtime.real.clock import RealClock
 from dfs.runtime.real.disk import RealDisk
 from dfs.runtime.real.network import RealNetwork
+from dfs.runtime.real.short_jobs import start_job
 from dfs.runtime.real.usage import usage_of_this_process
 
 log = logging.getLogger(__name__)

@@ -29,7 +29,7 @@ import lmdb.verify
 
 from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
-from dfs.runtime.real._names import (
+from dfs.runtime.real.names import (
     FULL_BELOW_BYTES,
     changing_directory,
     close_unchanged,

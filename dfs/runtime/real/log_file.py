@@ -7,7 +7,7 @@ log is a terminal, a pipe or the journal, nothing is done.
 Nothing is done either if the path does not lead to the file. That is so in a service which sees
 other files than the rest of the system (PrivateTmp=, ProtectHome=). Nobody would find a new log.
 
-A file whose path dfs has chosen (`dfs.runtime.real._own_log`) is also rotated here.
+A file whose path dfs has chosen (`dfs.runtime.real.own_log`) is also rotated here.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from __future__ import annotations
 import os
 import stat
 
-from dfs.runtime.real import _own_log
-from dfs.runtime.real._names import close_unchanged
+from dfs.runtime.real import own_log
+from dfs.runtime.real.names import close_unchanged
 
 _DESCRIPTORS = "/proc/self/fd"
 
@@ -38,7 +38,7 @@ class LogFile:
         if not self._path:
             return
         old = os.fstat(self._descriptor)
-        if _is_at(self._path, old) and not _own_log.rotate_if_full(self._path, old.st_size):
+        if _is_at(self._path, old) and not own_log.rotate_if_full(self._path, old.st_size):
             return
         mode = stat.S_IMODE(old.st_mode)
         new = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, mode)

@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from dfs import backoff
 from dfs.runtime.network import Buffer, Stream
 from dfs.runtime.real.addresses import (
     Target,
@@ -28,6 +27,7 @@ from dfs.runtime.real.addresses import (
     split_address,
 )
 from dfs.runtime.real.scheduler import InPlace
+from dfs.tasks import backoff
 
 log = logging.getLogger(__name__)
 

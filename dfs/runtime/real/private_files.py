@@ -16,7 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from dfs.daemon.mountinfo import mount_table
-from dfs.runtime.real._names import close_unchanged
+from dfs.runtime.real.names import close_unchanged
 
 _PRIVATE = 0o700
 

@@ -25,11 +25,12 @@ from dfs.messages.snapshots import (
     ReadEntries,
     Touched,
 )
-from dfs.namespace import queries
-from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key_number, range_of
-from dfs.namespace.tables import DENTRIES, INODES, XATTRS, Readable
-from dfs.rpc import Handlers
-from master.state import past, snapshots
+from dfs.net.rpc import Handlers
+from dfs.rules.namespace import queries
+from dfs.rules.namespace.records import NUMBER_END, Inode, decode_entry, key_number, range_of
+from dfs.rules.namespace.tables import DENTRIES, INODES, XATTRS, Readable
+from master.state import snapshots
+from master.state.snapshots import past
 from master.tables import SETTINGS
 
 PAGE = 500  # records that one request reads

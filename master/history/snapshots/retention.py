@@ -6,12 +6,12 @@ can be freed. That includes those of schedules that have ended.
 
 A program that destroys files by rewriting them fills the disks, too. So it must not be able to
 evict the snapshots from before it began. These stay: all of the last day, the newest one
-before that, and of each schedule the newest one and the *fallback* (`_fallbacks`).
+before that, and of each schedule the newest one and the *fallback* (`fallbacks`).
 
 Snapshots of a schedule with `if_changed` are an extra for which nobody has planned space. All but
 the fallback may be evicted, however young. They also go before a volume is blocked (*thinning*).
 They expire by age, too, as do those with an occasion.
-A snapshot that a rewind or an alert protects is never chosen (`master.state._occasions`).
+A snapshot that a rewind or an alert protects is never chosen (`master.state.snapshots.occasions`).
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from collections.abc import Iterator
 
 from dfs.errors import Failure
 from dfs.messages.trash import Eviction
-from master.history.snapshots import _holdings
-from master.history.snapshots._fallbacks import fallbacks
+from master.history.snapshots import holdings
+from master.history.snapshots.fallbacks import fallbacks
 from master.history.trash_limits import TrashLimits
 from master.shared import Shared
-from master.state import _occasions, past, snapshots
+from master.state import snapshots
 from master.state.mirror import records as mirror
-from master.state.snapshots import Record
+from master.state.snapshots import Record, occasions, past
 
 PROTECTED_NS = 86_400 * 10**9
 OCCASIONS_NS = 7 * 86_400 * 10**9  # until an alert, or a snapshot with an occasion, expires
@@ -44,7 +44,7 @@ class Retention:
         self._clock, self._tables = shared.env.clock, shared.tables
         self._trash, self._retention_ns = trash, shared.retention_ns
         self._scheduled: dict[int, list[Record]] = {}
-        self._occasional: dict[_occasions.Occasion, list[Record]] = {}
+        self._occasional: dict[occasions.Occasion, list[Record]] = {}
         self._thinning_asked_at = -math.inf  # monotonic
         self._read_at: object = None  # what the catalog was when they were read
         self._evictable: dict[Eviction, tuple[float, Record | None]] = {}  # with when it was found
@@ -58,11 +58,11 @@ class Retention:
             for record in snapshots.up_to(self._tables):
                 if record.shown and record.every_s:
                     self._scheduled.setdefault(record.every_s, []).append(record)
-                elif record.shown and (occasion := _occasions.find(self._tables, record.number)):
+                elif record.shown and (occasion := occasions.find(self._tables, record.number)):
                     self._occasional.setdefault(occasion, []).append(record)
         return self._scheduled
 
-    def occasional(self) -> dict[_occasions.Occasion, list[Record]]:
+    def occasional(self) -> dict[occasions.Occasion, list[Record]]:
         """Return the snapshots that have an occasion, the newest first."""
         self.scheduled()
         return self._occasional
@@ -70,7 +70,7 @@ class Retention:
     def next(self) -> Record | None:
         """Return a snapshot that has expired, or is one too many; or None."""
         now_ns = self._retention_ns()
-        protected = _occasions.protected(self._tables, now_ns)
+        protected = occasions.protected(self._tables, now_ns)
         for records, keep, kept_ns in self._series():
             for place, record in reversed(list(enumerate(records))):
                 is_over = place >= keep or now_ns - record.taken_ns > kept_ns
@@ -84,7 +84,7 @@ class Retention:
             kept_ns = one.keep * one.every_s * 10**9 if one.if_changed else math.inf
             yield self.scheduled().get(one.every_s, []), one.keep, kept_ns
         for occasion, records in self.occasional().items():
-            yield records, _occasions.limit_of(occasion.volume), OCCASIONS_NS
+            yield records, occasions.limit_of(occasion.volume), OCCASIONS_NS
 
     def _thinned_intervals(self) -> list[int]:
         return [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
@@ -103,7 +103,7 @@ class Retention:
         """Files in the trash do not count here, since that is not evicted for a volume."""
         thinned, staying = self._thinned_intervals(), self.staying()
         for record in (one for one in self._unprotected() if one.every_s in thinned):
-            if _holdings.has_old_chunks(self._tables, record, staying, LOOKS_AT):
+            if holdings.has_old_chunks(self._tables, record, staying, LOOKS_AT):
                 return record
         return None
 
@@ -133,7 +133,7 @@ class Retention:
         occasional = (one for its in self.occasional().values() for one in its)
         found = [one for every_s in thinned for one in self.scheduled().get(every_s, ())]
         found += (*old[:-1], *(one for one in occasional if one.taken_ns < before_ns))
-        staying = newest | _occasions.protected(self._tables, now_ns)
+        staying = newest | occasions.protected(self._tables, now_ns)
         every = (one for its in self.scheduled().values() for one in its)
         staying |= {one.number for one in fallbacks(every, now_ns)}
         return sorted(record for record in found if record.number not in staying)
@@ -153,6 +153,6 @@ class Retention:
             return next(past.held_by(self._tables, record.number), None) is not None
         asked = self._tables, record, staying, LOOKS_AT
         try:
-            return _holdings.has_old_chunks(*asked) or _holdings.has_removed_files(*asked)
+            return holdings.has_old_chunks(*asked) or holdings.has_removed_files(*asked)
         except Failure, struct.error:  # an unreadable row must not hold up other evictions
             return False

@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from dfs.messages.snapshots import Schedule
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from master.shared import Shared
 from master.state import clock_jumps, snapshots
 

@@ -20,10 +20,10 @@ from itertools import count, islice
 import trio
 from msgspec.structs import replace
 
+from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import NAME_MAX_BYTES
-from dfs.lru import LruCache
-from dfs.messages._alerts import DismissAlert
+from dfs.messages.alerts import DismissAlert
 from dfs.messages.common import Done
 from dfs.messages.snapshots import (
     BEFORE_REWIND,
@@ -39,16 +39,16 @@ from dfs.messages.snapshots import (
     Snapshots,
 )
 from dfs.messages.trash import Eviction
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.records import NUMBER_END
-from dfs.namespace.shared_settings import name_at
-from dfs.rpc import Handlers, Request
+from dfs.net.rpc import Handlers, Request
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.records import NUMBER_END
+from dfs.rules.namespace.shared_settings import name_at
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
+from master.callbacks import required
 from master.clients.disk_space import DiskSpace
-from master.connections import required
-from master.history.snapshots import _holdings, diff
-from master.history.snapshots._changes import needs_snapshot
+from master.history.snapshots import diff, holdings
+from master.history.snapshots.changes import needs_snapshot
 from master.history.snapshots.retention import OCCASIONS_NS, Retention
 from master.history.snapshots.scheduling import Timetable
 from master.history.snapshots.taking import Taking, busy
@@ -56,7 +56,8 @@ from master.history.trash import Trash
 from master.leases.committing import accepted, commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import _alerts, _occasions, shards, snapshots
+from master.state import snapshots
+from master.state.activity import alerts
 from master.state.commands import (
     DropSnapshot,
     ProtectSnapshot,
@@ -68,6 +69,8 @@ from master.state.commands import (
 from master.state.mirror import records as mirror
 from master.state.mirror.commands import Marked, PutMark
 from master.state.recovery import recovering
+from master.state.snapshots import occasions
+from master.state.volumes import shards
 
 log = logging.getLogger(__name__)
 
@@ -166,10 +169,10 @@ class SnapshotService:
         occasional, kept = self._retention.occasional(), Counter[int]()
         for occasion, records in occasional.items():
             kept[occasion.volume] += len(records)
-        own = occasional.get(_occasions.Occasion(BEFORE_REWIND, volume, person), ())
+        own = occasional.get(occasions.Occasion(BEFORE_REWIND, volume, person), ())
         is_full = kept[volume] >= (_OF_ONE_VOLUME_MAX if volume else _OF_PEOPLE_MAX)
         is_full |= bool(volume) and kept.total() - kept[0] >= _OF_VOLUMES_MAX
-        if is_full and len(own) < _occasions.limit_of(volume):
+        if is_full and len(own) < occasions.limit_of(volume):
             raise busy("there are too many snapshots of rewinds; an operator can remove old ones")
         if volume:
             self._must_have_space()
@@ -391,7 +394,7 @@ class SnapshotService:
     async def _evict(self, record: snapshots.Record, reason: Eviction) -> int:
         """Remove a snapshot for lack of space. Returns the bytes of the chunks that this frees."""
         await self._sweep_all()  # while that fails, a removal frees nothing
-        size_bytes = await _holdings.own_bytes(self._tables, record)
+        size_bytes = await holdings.own_bytes(self._tables, record)
         if not await self._drop(record, reason, only_if=lambda: self._retention.may_evict(record)):
             return 0  # an alert or a rewind has protected it meanwhile
         await self._sweep_all()  # only then is it known what the others hold
@@ -448,7 +451,7 @@ class SnapshotService:
 
     async def _take_for_alerts(self) -> None:
         """Take the snapshot that an alert lacks, even if an earlier leader has raised it."""
-        is_wanted = any(not alert.taken for alert in _alerts.listed(self._tables))
+        is_wanted = any(not alert.taken for alert in alerts.listed(self._tables))
         if not is_wanted or self._env.clock.monotonic() < self._alert_retry_at:
             return
         try:
@@ -498,7 +501,7 @@ class SnapshotService:
     async def _tidy(self) -> bool:
         """Do one step of removing. Returns whether there may be more."""
         self.on_look()
-        for alert in _alerts.listed(self._tables):
+        for alert in alerts.listed(self._tables):
             if self._retention_ns() - alert.began_ns > OCCASIONS_NS:
                 await commit(self._leases, DismissAlert(alert.number))
         if not snapshots.catalog(self._tables).last:

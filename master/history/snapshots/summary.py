@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dfs.messages.cluster import History
-from dfs.namespace.tables import Tables
-from master.state import evictions, snapshots, trash
+from dfs.rules.namespace.tables import Tables
+from master.state import snapshots, trash
+from master.state.activity import evictions
 
 
 def summary(tables: Tables, now_ns: int) -> History:

@@ -17,7 +17,7 @@ of all clients:
 4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are
    resynced. Otherwise a power loss or a broken chain could change the snapshot later. If a server
    has restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
-   Servers that count as dead are left out; `chunkserver.snapshot_sync` explains why they can change
+   Servers that count as dead are left out; `chunkserver.writes.snapshot_sync` explains why they can change
    nothing. Where a size could not be recovered, the chunk gets its next version: the dead client's
    last write may be on only some replicas, and none of them knows that.
 
@@ -36,10 +36,10 @@ from functools import partial
 
 import trio
 
-from dfs._parallel import for_each
 from dfs.errors import Code, Failure
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
+from dfs.tasks.parallel import for_each
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
 from master.leases.committing import commit
@@ -47,8 +47,9 @@ from master.leases.leases import Leases
 from master.leases.sessions import STALL_S, LiveSessions
 from master.leases.size_recovery import STUCK_S
 from master.shared import Shared
-from master.state import credentials, queries, snapshots
+from master.state import queries, snapshots
 from master.state.commands import DropSnapshot, TakeSnapshot
+from master.state.volumes import credentials
 
 log = logging.getLogger(__name__)
 

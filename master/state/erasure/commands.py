@@ -8,10 +8,11 @@ from __future__ import annotations
 from dfs.errors import Code, Failure
 from dfs.messages.audit import RecordEvents
 from dfs.messages.common import Done
-from dfs.namespace.records import encode_blob, key, key2
-from dfs.rpc.codec import Message, encode
-from dfs.upgrade.levels import ERASED_INODES
-from master.state import audit, snapshots
+from dfs.net.rpc.codec import Message, encode
+from dfs.rules.levels import ERASED_INODES
+from dfs.rules.namespace.records import encode_blob, key, key2
+from master.state import snapshots
+from master.state.activity import audit
 from master.state.erasure import records
 from master.state.erasure.records import ACTIVE, CLOSED, KEPT, TAKEN, Cleaning, Erasure, Stage
 from master.state.level import level_at_least

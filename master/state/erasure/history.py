@@ -1,4 +1,4 @@
-"""Takes erased inodes out of the past (`master.state.past`): first their names, then their rows.
+"""Takes erased inodes out of the past (`master.state.snapshots.past`): first their names, then their rows.
 
 An inode *goes* if its erasure takes it, and it has no name now. All other inodes read the same in
 every snapshot as before, apart from the counts of the directories that lose names.
@@ -11,8 +11,8 @@ import stat
 from itertools import islice
 
 from dfs.messages.common import Done
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import (
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import (
     Inode,
     decode_entry,
     decode_index,
@@ -21,12 +21,13 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
-from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Readable, Tables
-from master.state import past, snapshots
+from dfs.rules.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Readable, Tables
+from master.state import snapshots
+from master.state.chunks.references import refer
 from master.state.erasure import records
 from master.state.erasure.commands import BlankOldLists, EraseOldNames, EraseOldRows
-from master.state.past import INDEX, PAST, AsOf, Old, Past
-from master.state.references import refer
+from master.state.snapshots import past
+from master.state.snapshots.past import INDEX, PAST, AsOf, Old, Past
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 

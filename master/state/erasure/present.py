@@ -13,15 +13,17 @@ from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Done, Refused
 from dfs.messages.operations import RemoveDirectory, Unlink
-from dfs.namespace import removal
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import decode_blob, decode_entry, encode_blob, key
-from dfs.namespace.tables import DENTRIES, Readable
-from dfs.rpc.codec import decode, encode
-from master.state import effects, expiring_notes, name_ages, trash, volumes
+from dfs.net.rpc.codec import decode, encode
+from dfs.rules.namespace import removal
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import decode_blob, decode_entry, encode_blob, key
+from dfs.rules.namespace.tables import DENTRIES, Readable
+from master.state import trash
 from master.state.erasure.commands import DropTraces, RemoveNames
+from master.state.files import effects, expiring_notes
 from master.state.transaction import Transaction
-from master.state.trash import fates
+from master.state.trash import fates, name_ages
+from master.state.volumes import volume_rows
 from master.tables import ANSWERS
 
 ERASED_TEXT = "an operation of this session was refused"
@@ -52,7 +54,7 @@ def _remove(transaction: Transaction, directory: int, name: bytes, inode: int) -
         return
     if not stat.S_ISDIR(rows.inode(inode).mode):
         removal.unlink(rows, Unlink(directory, name, ROOT))
-    elif trash.holds_names(tables, inode) or volumes.find(tables, inode):
+    elif trash.holds_names(tables, inode) or volume_rows.find(tables, inode):
         return
     else:
         removal.remove_directory(rows, RemoveDirectory(directory, name, ROOT))

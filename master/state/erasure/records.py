@@ -22,10 +22,10 @@ from msgspec import field
 
 from dfs.errors import Code, ignoring
 from dfs.messages.erasure import Amount, Elsewhere, Person
-from dfs.namespace.records import key, key2, key_number
-from dfs.namespace.tables import Readable
-from dfs.rpc.codec import Message
-from master.state.storage_classes import decode_row
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace.records import key, key2, key_number
+from dfs.rules.namespace.tables import Readable
+from master.state.packs.storage_classes import decode_row
 from master.tables import SETTINGS
 
 ACTIVE, CLOSED, TAKEN, KEPT = b"erasure a", b"erasure d", b"erasure t", b"erasure k"

@@ -6,11 +6,12 @@ import errno
 
 from dfs.messages.common import Done
 from dfs.messages.identities import AssignIdentity, FileIdentity, PassIdentity
-from dfs.namespace.refusals import refusal
-from master.state import effects, volume_holds
+from dfs.rules.namespace.refusals import refusal
+from master.state.files import effects
 from master.state.identities import records
 from master.state.identities.records import Version
 from master.state.transaction import Transaction
+from master.state.volumes import volume_holds
 
 
 def assign_identity(transaction: Transaction, command: AssignIdentity) -> FileIdentity:

@@ -1,8 +1,8 @@
 """The row that says of which file an inode is a version, and the index of holders.
 
-The row belongs to the namespace (`dfs.namespace.records.identity_key`), so snapshots, dumps and a
-mirror have it. Clients never get it. Earlier versions keep theirs, so that a restore can find it.
-The index follows from the rows, at a mirror too. A damaged record counts as missing.
+The row belongs to the namespace (`dfs.rules.namespace.records.identity_key`), so snapshots, dumps
+and a mirror have it. Clients never get it. Earlier versions keep theirs, so that a restore can find
+it. The index follows from the rows, at a mirror too. A damaged record counts as missing.
 
 Values begin with the byte of their format, 1. `#` is a number of 64 bits:
 
@@ -18,7 +18,7 @@ import struct
 from typing import NamedTuple
 
 from dfs.messages.identities import FileIdentity
-from dfs.namespace.records import (
+from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
     encode_blob,
@@ -27,8 +27,8 @@ from dfs.namespace.records import (
     key,
     key_number,
 )
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import SYMLINKS, Readable, Tables
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import SYMLINKS, Readable, Tables
 from master.tables import SETTINGS
 
 HOLDERS, IN_USE = b"identity h", b"identity on"

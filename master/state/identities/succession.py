@@ -2,10 +2,10 @@
 
 A rename keeps the inode, and so the identity. A new inode gets it in these cases:
 
-1. It replaces the holder, and is a new version (`dfs.namespace.saves`) or a restored one.
+1. It replaces the holder, and is a new version (`dfs.rules.namespace.saves`) or a restored one.
 2. The holder was deleted, or moved to a backup name, and the same program creates it again.
 3. The same, but the holder has another extension meanwhile. It passes once that is deleted.
-4. It is the copy in a move between volumes (`master.state.copy_moves`).
+4. It is the copy in a move between volumes (`master.state.files.copy_moves`).
 
 The user must be allowed to write the old file and to read the new one. Otherwise he could change
 what a link shows, or rename a secret into a share. What a person deletes or moves by hand in a
@@ -19,19 +19,19 @@ import stat
 from typing import NamedTuple
 
 from dfs.messages.common import Credentials
-from dfs.namespace import saves
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import READ, WRITE, may, owns
-from dfs.namespace.records import Inode, decode_entry, key, key_number
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import DENTRIES, INODES
-from dfs.upgrade.levels import SPEED
-from master.state import copy_moves, name_index
+from dfs.rules.levels import SPEED
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import READ, WRITE, may, owns
+from dfs.rules.namespace.records import Inode, decode_entry, key, key_number
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import DENTRIES, INODES
 from master.state.commands import RestoreName
-from master.state.expiring_notes import ExpiringNotes
+from master.state.files import copy_moves, name_index
+from master.state.files.expiring_notes import ExpiringNotes
 from master.state.identities import records
 from master.state.identities.records import Version
-from master.state.past import is_named
+from master.state.snapshots.past import is_named
 from master.state.transaction import Transaction
 from master.state.trash import records as trash
 

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from dfs.messages.mirror import Site
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 
 
 class PutSite(Message, tag=640):

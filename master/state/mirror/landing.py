@@ -23,19 +23,22 @@ from msgspec.structs import replace
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.mirror import DueSnapshot, Site, Verification
-from dfs.namespace import site_rows
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, decode_blob, key, key_number, range_of
-from dfs.namespace.refusals import refusal
-from dfs.namespace.rows import Rows
-from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
-from dfs.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Tables
-from dfs.upgrade.levels import CLOSED_PAST
-from master.state import effects, inode_classes, quota_use, trash
+from dfs.rules.levels import CLOSED_PAST
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, decode_blob, key, key_number, range_of
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.rows import Rows
+from dfs.rules.namespace.site_rows import LIMITS, TRASH_DAYS
+from dfs.rules.namespace.tables import DENTRIES, DIRINDEX, INODES, ROW_TABLES, Tables
+from master.state import trash
 from master.state.commands import WakeKept
+from master.state.files import effects
 from master.state.mirror import records, staging
 from master.state.mirror.commands import BeginLanding, LandRows
-from master.state.quota_use import Quota
+from master.state.packs import inode_classes
+from master.state.quotas import quota_use
+from master.state.quotas.quota_use import Quota
 from master.state.transaction import Transaction
 from master.state.trash import heirs
 from master.state.trash.records import KEEPS

@@ -5,7 +5,7 @@ round, snapshot or comparison sees it, and the reaper frees it once it is closed
 mirror changes in place, so nothing has to be synced first.
 
 The source gives out a mirror's inode numbers. So pins have numbers that `next_inode` does not reach
-(`dfs.namespace.shard_inodes`). Each uses up a chunk handle, which makes its number unique.
+(`dfs.rules.namespace.shard_inodes`). Each uses up a chunk handle, which makes its number unique.
 """
 
 from __future__ import annotations
@@ -15,14 +15,15 @@ import errno
 from msgspec.structs import replace
 
 from dfs.messages.mirror import Pinned, PinVersion
-from dfs.namespace.queries import inode_record
-from dfs.namespace.records import key, range_of
-from dfs.namespace.refusals import check_regular, refusal
-from dfs.namespace.shard_inodes import pins, shard_of
-from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
-from master.state import effects, shards, volumes
+from dfs.rules.namespace.queries import inode_record
+from dfs.rules.namespace.records import key, range_of
+from dfs.rules.namespace.refusals import check_regular, refusal
+from dfs.rules.namespace.shard_inodes import pins, shard_of
+from dfs.rules.namespace.tables import CONTENTS, EXTENTS, INODES
+from master.state.files import effects
 from master.state.mirror import records
 from master.state.transaction import Transaction
+from master.state.volumes import shards, volume_rows
 
 CHUNKS_MAX = 16_384  # that one command shares: 1 TiB
 
@@ -55,5 +56,5 @@ def pin_version(transaction: Transaction, command: PinVersion) -> Pinned:
     next_inode = counters.next_inode
     effects.carry_out(transaction, rows, has_trash=False)
     counters.next_inode = next_inode
-    volumes.note_kept(transaction, number, file.quota)
+    volume_rows.note_kept(transaction, number, file.quota)
     return Pinned(number, file.attributes())

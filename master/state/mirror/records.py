@@ -1,8 +1,8 @@
 """The records of mirroring: formats, look-ups, and what a mirror refuses.
 
 Records are in `settings`, and begin with the byte of their format, 1. `#` is a number of 64 bits. A
-*position* is as in `dfs.namespace.site_rows`, and a *source* is # epoch, # handle at the source,
-and # the length of its pending truncation plus 1, or 0.
+*position* is as in `dfs.rules.namespace.site_rows`, and a *source* is # epoch, # handle at the
+source, and # the length of its pending truncation plus 1, or 0.
 
     "mirror c"                        a `Site`, encoded as a message without its last fields, as far
                                       as they have their defaults; so are messages within it
@@ -25,17 +25,24 @@ from collections.abc import Iterator
 
 import msgspec
 
-from dfs.chunk.checksums import checksum
 from dfs.errors import LANDING, Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.mirror import NO_LINEAGE, Role, Site
-from dfs.namespace import site_rows
-from dfs.namespace.records import NUMBER_END, Extent, decode_blob, encode_blob, key, key_number
-from dfs.namespace.tables import EXTENTS, Readable, Tables
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import (
+    NUMBER_END,
+    Extent,
+    decode_blob,
+    encode_blob,
+    key,
+    key_number,
+)
+from dfs.rules.namespace.tables import EXTENTS, Readable, Tables
 from master.state.mirror.commands import Marked
+from master.state.packs.storage_classes import decode_row
 from master.state.records import decode_number, encode_number
-from master.state.storage_classes import decode_row
 from master.tables import SETTINGS
 
 SITE, MARKS, RECEIVED, STAGED = b"mirror c", b"mirror k", b"mirror r", b"mirror s"

@@ -13,8 +13,8 @@ from itertools import islice
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.mirror import Site, StageExtent, StageRows
-from dfs.namespace import shard_inodes, site_rows
-from dfs.namespace.records import (
+from dfs.rules.namespace import shard_inodes, site_rows
+from dfs.rules.namespace.records import (
     NUMBER_END,
     Extent,
     Inode,
@@ -24,18 +24,23 @@ from dfs.namespace.records import (
     key,
     key_number,
 )
-from dfs.namespace.refusals import refusal
-from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
-from dfs.namespace.snapshot_inodes import INODE_END
-from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, Tables
-from master.state import chunks, past, quota_use, references, shards, snapshots, storage_classes
-from master.state.chunkmap import find_chunk
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.site_rows import LIMITS, TRASH_DAYS
+from dfs.rules.namespace.snapshot_inodes import INODE_END
+from dfs.rules.namespace.tables import DENTRIES, EXTENTS, INODES, Tables
+from master.state import snapshots
+from master.state.chunks import file_chunks, references
+from master.state.chunks.chunkmap import find_chunk
 from master.state.commands import DropSnapshot
 from master.state.mirror import records
 from master.state.mirror.commands import PutMark, PutReceived, PutSite, SweepStaged
+from master.state.packs import storage_classes
+from master.state.quotas import quota_use
 from master.state.records import encode_number
+from master.state.snapshots import past
 from master.state.transaction import Transaction
 from master.state.trash.records import KEEPS
+from master.state.volumes import shards
 from master.tables import SETTINGS
 
 ROWS_MAX = 65536  # per command, whatever the command asks for
@@ -149,7 +154,9 @@ def stage_extent(transaction: Transaction, command: StageExtent) -> Done:
         return Done()
     if command.new is not None:
         inode = Inode.decode(key_number(at), row)
-        chunks.add_copy(transaction, command.handle, inode, site_rows.index_of(at), command.new)
+        file_chunks.add_copy(
+            transaction, command.handle, inode, site_rows.index_of(at), command.new
+        )
     elif (chunk := find_chunk(tables, command.handle)) is None or not chunk.references:
         raise refusal(errno.ENOENT, f"chunk {command.handle:x}")
     elif not chunk.reaches(Extent.decode(command.value).cut_bytes):

@@ -35,8 +35,10 @@ from dfs.errors import Code, ignoring
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.snapshots import ON_ALERT, Schedule, SetAccess, SetSchedule, Snapshot
-from dfs.namespace import queries, snapshot_inodes
-from dfs.namespace.records import (
+from dfs.rules import levels
+from dfs.rules.levels import MIRROR, OWN_UNDOS, REWIND, SYNC
+from dfs.rules.namespace import queries, snapshot_inodes
+from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
     TIME_MAX_NS,
@@ -44,11 +46,9 @@ from dfs.namespace.records import (
     key,
     key_number,
 )
-from dfs.namespace.refusals import refusal
-from dfs.namespace.tables import Readable, Tables
-from dfs.upgrade import levels
-from dfs.upgrade.levels import MIRROR, OWN_UNDOS, REWIND, SYNC
-from master.state import _alerts, _occasions, evictions, feed
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.tables import Readable, Tables
+from master.state.activity import alerts, evictions, feed
 from master.state.commands import (
     DropSnapshot,
     ProtectSnapshot,
@@ -60,6 +60,7 @@ from master.state.erasure import records as erasures
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.records import decode_number, encode_number
+from master.state.snapshots import occasions
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
@@ -114,7 +115,7 @@ class Record(NamedTuple):
         cursor = None if tables is None else _cursor(tables, self.number)
         erased_ns = 0 if tables is None else erasures.changed_ns(tables, self.number)
         about = self.number, self.name, self.taken_ns, self.every_s, root
-        occasion = "" if tables is None else _occasions.kind_of(tables, self.number)
+        occasion = "" if tables is None else occasions.kind_of(tables, self.number)
         return Snapshot(*about, cursor, erased_ns, occasion)
 
     def encode(self) -> bytes:
@@ -127,7 +128,7 @@ class Record(NamedTuple):
 
 
 def slot_for(number: int) -> int:
-    """Return the slot of the snapshot with that number (`dfs.namespace.snapshot_inodes`)."""
+    """Return the slot of the snapshot with that number (`dfs.rules.namespace.snapshot_inodes`)."""
     return 1 + (number - 1) % snapshot_inodes.SLOTS
 
 
@@ -241,8 +242,8 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     _put(tables, record)
     if command.occasion and transaction.level >= REWIND:
         person = command.person if transaction.level >= OWN_UNDOS else 0
-        occasion = _occasions.Occasion(command.occasion, command.volume, person)
-        _occasions.put(tables, number, occasion)
+        occasion = occasions.Occasion(command.occasion, command.volume, person)
+        occasions.put(tables, number, occasion)
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
@@ -294,8 +295,8 @@ def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:
     tables.put(SETTINGS, _at(record.number), record._replace(shown=True).encode())
     at_ns = transaction.now_ns if mirror.is_mirror(tables) else record.taken_ns
     _advance(tables, record.every_s, at_ns)
-    if _occasions.kind_of(tables, record.number) == ON_ALERT:
-        _alerts.note_snapshot(tables, record.number)
+    if occasions.kind_of(tables, record.number) == ON_ALERT:
+        alerts.note_snapshot(tables, record.number)
     return Done()
 
 
@@ -319,7 +320,7 @@ def protect_snapshot(transaction: Transaction, command: ProtectSnapshot) -> Done
     record = by_number(transaction.tables, command.number)
     if record is None or not record.shown:
         raise refusal(errno.ENOENT, f"snapshot {command.number}")
-    _occasions.protect(transaction.tables, record.number, command.volume, transaction.now_ns)
+    occasions.protect(transaction.tables, record.number, command.volume, transaction.now_ns)
     return Done()
 
 
@@ -331,7 +332,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
         tables.delete(SETTINGS, BY_NAME + record.name)
         tables.delete(SETTINGS, BY_SLOT + key(record.slot))
         tables.delete(SETTINGS, mirror.RECEIVED + key(record.number))
-        _occasions.forget(tables, record.number)
+        occasions.forget(tables, record.number)
     if record is not None and mirror.is_marked(tables, record.number):
         _put(tables, record._replace(shown=False, name=b""))
     elif record is not None:

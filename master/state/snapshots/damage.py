@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import chain
 
-from dfs.namespace.records import Extent, key_number
-from dfs.namespace.tables import EXTENTS, Readable
-from master.state import past, snapshots
-from master.state.past import AsOf, Old
+from dfs.rules.namespace.records import Extent, key_number
+from dfs.rules.namespace.tables import EXTENTS, Readable
+from master.state import snapshots
+from master.state.snapshots import past
+from master.state.snapshots.past import AsOf, Old
 
 
 def having(tables: Readable, is_meant: Callable[[int], bool]) -> Iterator[bytes | None]:

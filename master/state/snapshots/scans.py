@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from master.state.past import AsOf, Pair
+from master.state.snapshots.past import AsOf, Pair
 
 PASSED_MAX = 1000  # rows that a request passes over at a time
 

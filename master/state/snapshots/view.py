@@ -1,4 +1,4 @@
-"""Shows the rows of snapshots under the inode numbers of `dfs.namespace.snapshot_inodes`. Pure.
+"""Shows the rows of snapshots under the inode numbers of `dfs.rules.namespace.snapshot_inodes`. Pure.
 
 Clients see only snapshots that are shown. These rows differ from what was stored:
 
@@ -20,9 +20,9 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs.layout import ROOT_INODE
-from dfs.namespace import _private_history, queries, records, snapshot_inodes
-from dfs.namespace.records import FIRST_COOKIE, Inode, key, key2, key_number
-from dfs.namespace.tables import (
+from dfs.rules.namespace import private_history, queries, records, snapshot_inodes
+from dfs.rules.namespace.records import FIRST_COOKIE, Inode, key, key2, key_number
+from dfs.rules.namespace.tables import (
     DENTRIES,
     DIRINDEX,
     INODES,
@@ -33,8 +33,8 @@ from dfs.namespace.tables import (
 )
 from master.state import snapshots
 from master.state.level import level_at_least
-from master.state.past import AsOf, Pair, is_named
 from master.state.snapshots import Record
+from master.state.snapshots.past import AsOf, Pair, is_named
 
 if TYPE_CHECKING:
     from master.state.snapshots.scans import Scans
@@ -175,7 +175,7 @@ class _Snapshot:
 
     def _is_private(self, directory: Inode) -> bool:
         states = (self._present, self._rows) if directory.xattr_names_bytes else (self._present,)
-        return _private_history.closes_snapshots(directory.number - self._first, *states)
+        return private_history.closes_snapshots(directory.number - self._first, *states)
 
 
 class _Links:

@@ -14,7 +14,7 @@ nothing of it.
     expiry     keeps inodes for their records, and purges records: in time, or early
     _read_only refuses changes of the files that only the trash has
 
-`master.state.restoring` brings names back.
+`master.state.trash.restoring` brings names back.
 
 An inode without names first becomes an orphan, like any other. Once nobody has it open, the reaper
 frees it, or finds that a lost name leads to it. Then it is *kept*: it stands in `orphans` under its

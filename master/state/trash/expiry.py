@@ -2,7 +2,7 @@
 
 `losses` decides the retention time of each name.
 The leader chooses what goes (`master.history.trash_limits`). From level 3 on nothing goes early
-without a trace: an evicted name leaves a note, and is counted in `master.state.evictions`.
+without a trace: an evicted name leaves a note, and is counted in `master.state.activity.evictions`.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import errno
 
 from dfs.messages.common import Done
 from dfs.messages.trash import How
-from dfs.namespace.records import NUMBER_END, Inode, key, key_number
-from dfs.namespace.refusals import refusal
-from dfs.namespace.tables import Tables
-from master.state import evictions, name_ages
+from dfs.rules.namespace.records import NUMBER_END, Inode, key, key_number
+from dfs.rules.namespace.refusals import refusal
+from dfs.rules.namespace.tables import Tables
+from master.state.activity import evictions
 from master.state.commands import EvictLost, ForgetLost, KeepLost, WakeKept
 from master.state.level import level_at_least
 from master.state.records import Orphan, OrphanKind
 from master.state.transaction import Transaction
-from master.state.trash import fates, openings, records, trees
+from master.state.trash import fates, name_ages, openings, records, trees
 from master.state.trash.records import DAYS_MAX, KEEPS, LOOKS_AT, MANY, TREES_LEVEL, Lost, Note
 from master.tables import ORPHANS, SETTINGS
 

@@ -24,10 +24,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, encode_blob, key, key_number
-from dfs.namespace.tables import Readable, Tables
-from master.state import past
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, encode_blob, key, key_number
+from dfs.rules.namespace.tables import Readable, Tables
+from master.state.snapshots import past
 from master.state.trash import openings, records
 from master.state.trash.openings import Barrier
 from master.tables import SETTINGS

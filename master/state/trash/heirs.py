@@ -2,7 +2,7 @@
 
 **The rule.** An inode that loses a name *waits* at it, and whoever has the name next is its *heir*.
 A move to a backup name counts as a loss, since editors save in that way. A certain deletion has no
-heir. `master.history._private` judges a past by all heirs, and by the directories above them.
+heir. `master.history.private` judges a past by all heirs, and by the directories above them.
 The heir of a move that copies is the copy. If that cannot be found, the inode is *untraced*, and
 its past is only for its owner. So is one that loses its name at a mirror, which sees no steps.
 
@@ -21,12 +21,13 @@ from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.trash import How
-from dfs.namespace import saves
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Inode, decode_entry, key, key_number
-from dfs.namespace.tables import DENTRIES, INODES, Readable, Tables
-from master.state import past, snapshots
-from master.state.copy_moves import Copy
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import Inode, decode_entry, key, key_number
+from dfs.rules.namespace.tables import DENTRIES, INODES, Readable, Tables
+from master.state import snapshots
+from master.state.files.copy_moves import Copy
+from master.state.snapshots import past
 from master.state.trash import fates, openings, records
 from master.state.trash.fates import Fate, Left, Vacancy
 from master.state.trash.records import Found, Lost

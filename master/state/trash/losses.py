@@ -31,8 +31,9 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.trash import How
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import (
+from dfs.rules.levels import CLOSED_PAST, IDENTITY
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import (
     ID_END,
     TIME_MAX_NS,
     Inode,
@@ -42,17 +43,26 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS, Tables
-from dfs.upgrade.levels import CLOSED_PAST, IDENTITY
-from master.state import copy_moves, name_ages, quota_use, trash_usage, volumes
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS, Tables
 from master.state.commands import RestoreName
+from master.state.files import copy_moves
 from master.state.identities import records as identities
 from master.state.level import level_at_least
-from master.state.name_ages import GAP_NS, Age
+from master.state.quotas import quota_use
 from master.state.transaction import Transaction
-from master.state.trash import fates, heirs, openings, records, trees, versions
+from master.state.trash import (
+    fates,
+    heirs,
+    name_ages,
+    openings,
+    records,
+    trash_usage,
+    trees,
+    versions,
+)
 from master.state.trash.fates import Left
+from master.state.trash.name_ages import GAP_NS, Age
 from master.state.trash.records import (
     DAY_NS,
     DAYS_MAX,
@@ -64,6 +74,7 @@ from master.state.trash.records import (
     of_name,
 )
 from master.state.trash.versions import BACKUP
+from master.state.volumes import volume_rows
 from master.tables import SETTINGS
 
 TIMES_AS_LONG = 24
@@ -432,7 +443,7 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     for old, value in tables.scan(XATTRS, *range_of(file)):
         changes.setdefault(XATTRS, {})[key(number) + old[8:]] = value
     kept = Inode.decode(number, before.encode())
-    volumes.note_kept(transaction, number, before.quota)
+    volume_rows.note_kept(transaction, number, before.quota)
     kept.nlink = kept.quota = kept.clones = kept.extents = kept.blocks = 0
     return kept
 

@@ -3,7 +3,7 @@
 A directory is opened by a change of its mode, owner or ACL, or by a move out of a closed one. It
 then gets a *barrier*: the permissions that stood in the way, and the time until which they did.
 What was lost in it or below it until then stays closed to those whom a barrier does not admit
-(`master.history._private`).
+(`master.history.private`).
 
 The record is in `settings`, from level 22 on, and goes with its directory. `#` is a number of 64
 bits:
@@ -22,11 +22,11 @@ from typing import NamedTuple
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Credentials
-from dfs.namespace.permissions import EXECUTE, READ, still_allows
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import FORMAT, Inode, check_format, key, key_number
-from dfs.namespace.rows import Changes
-from dfs.namespace.tables import INODES, Readable, Tables
+from dfs.rules.namespace.permissions import EXECUTE, READ, still_allows
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import FORMAT, Inode, check_format, key, key_number
+from dfs.rules.namespace.rows import Changes
+from dfs.rules.namespace.tables import INODES, Readable, Tables
 from master.state.trash import records
 from master.tables import SETTINGS
 

@@ -32,7 +32,8 @@ from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.trash import How
-from dfs.namespace.records import (
+from dfs.rules import levels
+from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
     TIME_MAX_NS,
@@ -45,10 +46,10 @@ from dfs.namespace.records import (
     key_number,
     range_of,
 )
-from dfs.namespace.tables import DENTRIES, INODES, Readable, Tables
-from dfs.upgrade import levels
-from master.state import trash_usage, volumes
+from dfs.rules.namespace.tables import DENTRIES, INODES, Readable, Tables
 from master.state.transaction import Transaction
+from master.state.trash import trash_usage
+from master.state.volumes import volume_rows
 from master.tables import ORPHANS, SETTINGS
 
 LEVEL = levels.HISTORY  # from here on there is a trash
@@ -301,8 +302,8 @@ def _limited_user_key(lost: Lost, place: bytes) -> bytes:
 
 def charged_to_volume(transaction: Transaction, at: bytes, lost: Lost) -> Lost:
     """Return a new record as one that a credential has caused."""
-    tag = volumes.tag_of(transaction.tables, key_number(at))
-    volume = volumes.nearest(transaction.tables, tag)
+    tag = volume_rows.tag_of(transaction.tables, key_number(at))
+    volume = volume_rows.nearest(transaction.tables, tag)
     return lost._replace(volume=volume, recorded_ns=transaction.now_ns)
 
 

@@ -28,10 +28,10 @@ import struct
 from typing import NamedTuple
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import FORMAT, TIME_MIN_NS, Inode, fields_of, key, key_number
-from dfs.namespace.tables import INODES, Readable, Tables
-from dfs.upgrade.levels import OWN_RETENTION
+from dfs.rules.levels import OWN_RETENTION
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import FORMAT, TIME_MIN_NS, Inode, fields_of, key, key_number
+from dfs.rules.namespace.tables import INODES, Readable, Tables
 from master.state.level import level_at_least
 from master.state.trash import records
 from master.state.trash.records import DAY_NS, Lost

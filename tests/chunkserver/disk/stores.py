@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from chunkserver.disk.store import Store
-from dfs.chunk.checksums import piece_checksums, verify
+from dfs.rules.chunk.checksums import piece_checksums, verify
 from dfs.runtime import Env
 from tests.chunkserver.cluster import chunkserver_config
 

@@ -22,7 +22,7 @@ from dfs.messages.scrubbing import (
     ScrubAction,
     ScrubStatus,
 )
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
 from tests.chunkserver.cluster import Cluster, Site, cluster, real_site, simulated_site
 from tests.conftest import ExpectedLogs
 from tests.simulation.world import World

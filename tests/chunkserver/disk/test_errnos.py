@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import pytest
 
-from chunkserver.disk._indexing import update_index
 from chunkserver.disk.format import DATA_OFFSET
+from chunkserver.disk.indexing import update_index
 from chunkserver.disk.store import Store
 from chunkserver.resync.member import ResyncMember
 from dfs.errors import Failure

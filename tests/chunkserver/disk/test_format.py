@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 
 from chunkserver.disk import format as layout
 from chunkserver.disk.format import Header
-from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
+from dfs.rules.chunk.checksums import checksum
 
 numbers = st.integers(0, 2**64 - 1)
 headers = st.builds(

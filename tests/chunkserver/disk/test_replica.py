@@ -21,10 +21,10 @@ from chunkserver.disk.format import (
 from chunkserver.disk.headers import ALL_BLOCKS, TOUCHED_BLOCKS
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.sectors import SECTOR_BYTES
-from dfs.chunk.checksums import checksum, piece_checksums, unpack_checksums, verify
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES, block_pieces
 from dfs.messages.chunks import ReplicaState
+from dfs.rules.chunk.checksums import checksum, piece_checksums, unpack_checksums, verify
 from tests.chunkserver.disk.memory_file import Killed, MemoryFile
 from tests.conftest import ExpectedLogs
 from tests.simulation.mutants.directed_runs import check_fails

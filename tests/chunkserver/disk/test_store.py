@@ -16,9 +16,9 @@ import trio
 from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.format import DATA_OFFSET, SLOT_BYTES, SLOTS
 from chunkserver.disk.store import Store
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime.real import RealEnv
 from tests.chunkserver.disk.stores import get, put, store_on
 from tests.conftest import ExpectedLogs

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from chunkserver.disk import _subdirectories
+from chunkserver.disk import subdirectories
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.store import Store
 from dfs.config import ChunkserverLimits
@@ -35,7 +35,7 @@ def test_an_empty_directory_goes_once_it_is_idle(
             await put(store, handle, 0, b"data")
         await store.delete(FIRST)
         assert await directories_after_probe(env, store) == ["1", "2"]
-        monkeypatch.setattr(_subdirectories, "IDLE_S", 0)
+        monkeypatch.setattr(subdirectories, "IDLE_S", 0)
         assert await directories_after_probe(env, store) == ["2"]
         await put(store, FIRST + 1, 0, b"more")
         assert [await get(store, one, 0, 4) for one in (FIRST + 1, SECOND)] == [b"more", b"data"]

@@ -22,10 +22,10 @@ from chunkserver.disk.format import (
 from chunkserver.disk.replica import Replica
 from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.walk import Walk, verify
-from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime.real import RealEnv
 from tests.chunkserver.disk.memory_file import MemoryFile
 from tests.chunkserver.disk.stores import put, store_on

@@ -3,7 +3,7 @@
 #include <errno.h>
 #include <sys/uio.h>
 #undef RWF_NOWAIT
-#include "chunkserver/_lanes/nowait.h"
+#include "chunkserver/lanes/nowait.h"
 
 int main(void)
 {

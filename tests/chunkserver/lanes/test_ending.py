@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from chunkserver._lanes._native import Sources, Thread
+from chunkserver.lanes._native import Sources, Thread
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc import codec, frame
-from dfs.runtime.real._lane import Link
+from dfs.net.rpc import codec, frame
+from dfs.runtime.real.lane import Link
 from tests.simulation.lane import Frame
 from tests.waiting import until
 

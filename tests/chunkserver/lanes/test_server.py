@@ -91,7 +91,7 @@ def test_reads_beside_writes_are_whole_and_a_deleted_file_is_closed(tmp_path):
 
 def test_a_server_says_when_it_lacks_the_extension(monkeypatch, caplog):
     assert server._compiled_engine(RealEnv("cs")) is not None
-    monkeypatch.setitem(sys.modules, "chunkserver._lanes.compiled", None)
+    monkeypatch.setitem(sys.modules, "chunkserver.lanes.compiled", None)
     with caplog.at_level(logging.INFO):
         assert server._compiled_engine(RealEnv("cs")) is None
     assert "slower without lanes" in caplog.text

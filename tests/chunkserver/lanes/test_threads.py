@@ -10,19 +10,19 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from chunkserver._lanes._native import Sources
-from chunkserver._lanes.compiled import CompiledEngine
-from chunkserver._lanes.engine import Counts, Kind, OpenFile
 from chunkserver.disk.format import DATA_OFFSET
+from chunkserver.lanes._native import Sources
+from chunkserver.lanes.compiled import CompiledEngine
+from chunkserver.lanes.engine import Counts, Kind, OpenFile
 from chunkserver.packs.reader import OpenPack
-from dfs.chunk.bodies import Index
-from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.recipes import Part, Recipe, Shape
-from dfs.chunk.segments import Cipher
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc import codec, frame
+from dfs.net.rpc import codec, frame
+from dfs.rules.chunk.bodies import Index
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.chunk.recipes import Part, Recipe, Shape
+from dfs.rules.chunk.segments import Cipher
 from dfs.runtime.network import send_all
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.network import RealStream

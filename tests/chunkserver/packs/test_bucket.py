@@ -11,8 +11,8 @@ import trio
 from chunkserver.packs.bucket import ATTEMPTS, Bucket, BucketSettings, parse_settings
 from dfs.errors import Code, Failure
 from dfs.gateway.s3 import xml
-from dfs.http.client import CONNECTIONS_MAX
-from dfs.http.connection import Response
+from dfs.net.http.client import CONNECTIONS_MAX
+from dfs.net.http.connection import Response
 from tests.simulation.world import World
 from tests.support import sim_bucket
 from tests.support.sim_bucket import FAULTS, NODE, SETTINGS, SimBucket, answering, error

@@ -10,7 +10,7 @@ import pytest
 
 from dfs.cli.target import CommandSession
 from dfs.messages.operations import SetXattr
-from dfs.namespace.acls import ACCESS, GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry, pack
+from dfs.rules.namespace.acls import ACCESS, GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry, pack
 from tests.cli.conftest import Dfs
 
 pytestmark = pytest.mark.mount

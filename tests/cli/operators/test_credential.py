@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dfs import connect
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.cli.conftest import Dfs
 
 

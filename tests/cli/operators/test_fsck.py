@@ -22,7 +22,7 @@ from dfs.cli.operators.fsck_client import Checked
 from dfs.config import Raft
 from dfs.layout import BLOCK_BYTES, ROOT_INODE
 from dfs.messages.checking import CheckProgress, Finding, Severity
-from dfs.namespace.records import Inode, encode_blob, key
+from dfs.rules.namespace.records import Inode, encode_blob, key
 from dfs.runtime.real import RealEnv
 from master import tables as names
 from master.store import Store

@@ -7,8 +7,8 @@ import itertools
 import pytest
 
 from dfs.admin.chunkservers import joined
-from dfs.admin.findings import Health, State
-from dfs.admin.health import judge
+from dfs.admin.health.assessment import judge
+from dfs.admin.health.findings import Health, State
 from dfs.client.masters.direct_queries import Answer, leader_among
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import ClusterTime, History, RepairStatus, ServerMode, Setup

@@ -7,7 +7,7 @@ import os
 from dfs import config
 from dfs.cli.operators.key import ServerKeys, report
 from dfs.config.key_file import fingerprint
-from dfs.rpc.key_report import Keys, ProvenKey
+from dfs.net.rpc.key_report import Keys, ProvenKey
 from tests.cli.conftest import Dfs
 
 OLD, NEW = "5b0c7a91", "e2f41d08"

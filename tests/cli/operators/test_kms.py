@@ -17,7 +17,7 @@ from dfs.cli.exits import Exit
 from dfs.config import ENVIRONMENT_VARIABLE
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.buckets import Buckets
-from dfs.kms.wrapped import parse_key_file
+from dfs.net.kms.wrapped import parse_key_file
 from dfs.runtime.real import RealEnv
 from tests.cli.conftest import Dfs, running_cluster
 from tests.kms.rig import default_encryption

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.admin.findings import Finding, Health, State, about
+from dfs.admin.health.findings import Finding, Health, State, about
 from dfs.cli.operators.notices import HOUR_S, Debouncer, Notice
 from dfs.cli.operators.watch import StateFile
 from dfs.config import Watch

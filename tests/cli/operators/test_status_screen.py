@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs.admin.chunkservers import disk_table, joined
-from dfs.admin.health import judge
+from dfs.admin.health.assessment import judge
 from dfs.cli.operators.status_screen import FINDINGS_MAX, SERVERS_MAX, repair_lines, report
 from dfs.client.masters.direct_queries import Answer
 from dfs.messages.cluster import (

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.client.disk_cache import writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, PACKED, UNFROZEN, Layout
 from dfs.client.disk_cache.writing import Batch, Blocks, Update
 from dfs.layout import BLOCK_BYTES
+from dfs.rules.chunk.checksums import piece_checksums
 from dfs.runtime.disk import DiskSpace
 from dfs.runtime.real.disk import RealDisk
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from dfs.chunk.checksums import checksum
 from dfs.client import Client, open_client
 from dfs.client.rows import leases
 from dfs.client.rows.cache import SHOWN_MAX, HeldRows
@@ -17,7 +16,8 @@ from dfs.client.rows.small_files import SmallFiles
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetContents
 from dfs.messages.rows import InodeRows
-from dfs.namespace.records import new_root
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace.records import new_root
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make

@@ -24,11 +24,11 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.rows import Wanted
-from dfs.namespace import queries
-from dfs.namespace.operations import RULES
-from dfs.namespace.records import key, new_root
-from dfs.namespace.rows import Rows, write
-from dfs.namespace.tables import INODES
+from dfs.rules.namespace import queries
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.records import key, new_root
+from dfs.rules.namespace.rows import Rows, write
+from dfs.rules.namespace.tables import INODES
 from master.leases.row_replies import reply_with_rows
 from tests.master.state.memory_tables import MemoryTables
 

@@ -18,7 +18,7 @@ from dfs.client.rows.inode_state import OWNED, RELEASING, InodeState
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
 from dfs.messages.rows import Changing, Recall, Recalled
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from dfs.runtime.real import RealEnv
 
 INODE = 5

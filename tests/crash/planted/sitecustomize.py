@@ -25,7 +25,7 @@ FLUSH_S = 3.0
 
 def client_skips_fsync() -> None:
     from dfs.client.file.open_file import OpenFile
-    from fuse.operations import Operations
+    from fuse.handlers.operations import Operations
 
     async def nothing(*arguments: Any, **options: Any) -> None:
         return

@@ -11,7 +11,7 @@ from typing import Any
 from dfs.client import Client
 from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 from tests.gateway.s3.requests import anonymous, signed
 from tests.simulation.cluster import SimCluster
 from tests.support.small_clusters import simulate_small

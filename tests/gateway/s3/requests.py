@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 
 from dfs.gateway.s3.auth import sigv4
-from dfs.http.connection import PIECE_BYTES, Request
+from dfs.net.http.connection import PIECE_BYTES, Request
 from dfs.runtime import Buffer
 
 HOST = "gateway"

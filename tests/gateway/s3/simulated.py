@@ -18,9 +18,9 @@ from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
 from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found
-from dfs.http.connection import Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
+from dfs.net.http.connection import Response
 from tests.gateway.s3.requests import signed
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.small_clusters import simulate_small

@@ -10,7 +10,7 @@ import pytest
 
 from dfs.config import Log
 from dfs.daemon.logs import LogHandler, formatter
-from dfs.http.access_log import LINES_MAX, AccessLog
+from dfs.net.http.access_log import LINES_MAX, AccessLog
 from dfs.runtime.real import RealEnv
 
 

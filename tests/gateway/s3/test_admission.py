@@ -12,7 +12,7 @@ from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.mount_access import Admitted
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.s3.inside import BUCKET, USERS, Inside, access_key, play_inside, policy
 from tests.support.s3_directories import directory, rights
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfs.gateway.s3.auth import sigv4
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 from tests.gateway.s3.requests import HOST, Bytes
 from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, Program, run
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from dfs.gateway.s3.auth._policy import operators
+from dfs.gateway.s3.auth.policy import operators
 from dfs.gateway.s3.times import http_time, iso_time, seconds_of
 
 NEW_YEAR_S = 1_767_225_600  # 2026, in UTC

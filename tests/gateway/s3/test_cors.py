@@ -9,7 +9,7 @@ import trio
 
 from dfs.gateway.s3.http import STILL_S
 from dfs.gateway.s3.server import Server
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.gateway.s3.requests import anonymous
 from tests.gateway.s3.simulated import Program, delay_names, run

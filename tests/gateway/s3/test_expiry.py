@@ -14,7 +14,7 @@ from dfs.gateway.s3.store.expiry import Expiry
 from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetAttributes
-from dfs.namespace.paths import HIDDEN
+from dfs.rules.namespace.paths import HIDDEN
 from tests.conftest import ExpectedLogs
 from tests.gateway.s3.simulated import BUCKET, KEY, VERSIONED, Program, run
 from tests.simulation.cluster import Knobs

@@ -22,8 +22,8 @@ from dfs.gateway.s3.auth import authorization, sigv2, sigv4
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption, events, lifecycle, locks
-from dfs.http.connection import Request
 from dfs.messages.common import Credentials
+from dfs.net.http.connection import Request
 from dfs.runtime import Buffer
 from dfs.runtime.real import RealEnv
 from tests.gateway.s3.requests import Bytes

@@ -15,8 +15,8 @@ from dfs.files.user_files import READ_BYTES
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.http import STILL_S
 from dfs.gateway.s3.server import Server
-from dfs.http.connection import IDLE_S, plain_head
-from dfs.http.server import WATCH_S
+from dfs.net.http.connection import IDLE_S, plain_head
+from dfs.net.http.server import WATCH_S
 from dfs.runtime import Buffer
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed

@@ -15,8 +15,8 @@ from random import Random
 import pytest
 
 from dfs.gateway.s3.api.call import Call
-from dfs.gateway.s3.auth._key_ring import KeyRing
-from dfs.gateway.s3.auth._policy.parser import parse
+from dfs.gateway.s3.auth.key_ring import KeyRing
+from dfs.gateway.s3.auth.policy.parser import parse
 from tests.gateway.s3.inside import USERS, Inside, play_inside
 from tests.gateway.s3.simulated import VERSIONED
 from tests.support.s3_keys import DENIED, OK, field, new_key, outcome, policy_of, statement

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from dfs.gateway.s3.api import routing
-from dfs.gateway.s3.auth import _key_policies, _session_tokens
-from dfs.gateway.s3.auth._key_ring import LIMITED
+from dfs.gateway.s3.auth import key_policies, session_tokens
+from dfs.gateway.s3.auth.key_ring import LIMITED
 from dfs.gateway.s3.auth.keys import Key, canonical_id
 from dfs.gateway.s3.errors import S3Error
 from dfs.messages.common import ROOT
@@ -133,7 +133,7 @@ def test_a_wildcard_does_not_let_a_key_get_around_its_policy(tmp_path):
 )
 def test_a_bad_policy_is_refused_with_its_cause(text, cause):
     with pytest.raises(S3Error) as raised:
-        _key_policies.checked(text, _key_policies.SESSION_MAX_BYTES)
+        key_policies.checked(text, key_policies.SESSION_MAX_BYTES)
     assert cause in raised.value.message
 
 
@@ -146,7 +146,7 @@ def test_a_temporary_key_expires_and_ends_with_its_parent(tmp_path, monkeypatch)
         records = await s.parts.keys.documents.names()
         short, long = await parent.assume(DurationSeconds=900), await parent.assume()
         assert await s.parts.keys.documents.names() == records
-        assert _session_tokens.decode(long.token).expires_ns == ends_ns
+        assert session_tokens.decode(long.token).expires_ns == ends_ns
         downloads = [await short.begin("GET", "/bucket/k") for _ in range(2)]
 
         set_clock_ahead(monkeypatch, s.gateway, 1000)
@@ -177,8 +177,8 @@ def test_wrong_tokens_and_requests_get_the_errors_of_the_protocol(tmp_path):
         child = await parent.assume(Policy=policy_of(statement("s3:List*")), RoleSessionName="ci")
         assert field(await parent.sts("GetCallerIdentity"), "Arn").endswith(":user/alice")
         assert field(await child.sts("GetCallerIdentity"), "Arn").endswith("role/alice/ci")
-        widened = msgspec.structs.replace(_session_tokens.decode(child.token), policy="")
-        for token in ("", "x", "dfs1.é", child.token[:-9], _session_tokens.encode(widened)):
+        widened = msgspec.structs.replace(session_tokens.decode(child.token), policy="")
+        for token in ("", "x", "dfs1.é", child.token[:-9], session_tokens.encode(widened)):
             assert await replace(child, token=token).tries("GET", "/") == "InvalidToken"
         assert await replace(parent, token=child.token).tries("PUT", "/bucket/k") == OK
         no_sts = policy_of(statement("sts:AssumeRole", effect="Deny"))

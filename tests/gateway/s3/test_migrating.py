@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.s3.conftest import refused
 from tests.house import ROOT
 from tests.support.awkward_tree import acl_for

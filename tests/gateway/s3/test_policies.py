@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dfs.gateway.s3.auth import authorization
-from dfs.gateway.s3.auth._policy import texts
+from dfs.gateway.s3.auth.policy import texts
 from dfs.gateway.s3.errors import S3Error
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.gateway.s3.requests import anonymous

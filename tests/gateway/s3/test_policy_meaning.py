@@ -7,10 +7,10 @@ from itertools import product
 
 import pytest
 
-from dfs.gateway.s3.auth import _key_policies, authorization
-from dfs.gateway.s3.auth._policy import actions, operators, texts
-from dfs.gateway.s3.auth._policy.parser import parse
+from dfs.gateway.s3.auth import authorization, key_policies
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity
+from dfs.gateway.s3.auth.policy import actions, operators, texts
+from dfs.gateway.s3.auth.policy.parser import parse
 from dfs.gateway.s3.errors import S3Error
 from dfs.messages.common import Credentials
 from tests.gateway.s3.inside import BUCKET, play_inside, policy
@@ -217,15 +217,15 @@ def test_a_stored_key_keeps_what_is_understood():
         "Resource": "*",
     }
     never = denial | {"Action": "*", "Condition": {"StringEquals": {"aws:SourceVpc": "vpc-1"}}}
-    stored = _key_policies.parsed(json.dumps({"Statement": [listing, denial, never]}))
-    assert _key_policies.allows(stored, "s3:PutObject", "bucket/a", {})
-    assert not _key_policies.allows(stored, "s3:DeleteObject", "bucket/a", {})
+    stored = key_policies.parsed(json.dumps({"Statement": [listing, denial, never]}))
+    assert key_policies.allows(stored, "s3:PutObject", "bucket/a", {})
+    assert not key_policies.allows(stored, "s3:DeleteObject", "bucket/a", {})
 
 
 def test_a_deny_that_minio_would_extend_to_the_bucket_is_pointed_out():
     def left_open(*keys, action="s3:*"):
         statement = {"Effect": "Deny", "Action": action, "Resource": [ARN + key for key in keys]}
-        return _key_policies.buckets_left_open(json.dumps({"Statement": statement}))
+        return key_policies.buckets_left_open(json.dumps({"Statement": statement}))
 
     assert left_open("/*") == [ARN]
     assert left_open("/*", "") == left_open("/a/*") == left_open("/*", action="s3:GetObject") == []

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.http.proxies import SIGNATURE, Arrival, Proxies
+from dfs.net.http.proxies import SIGNATURE, Arrival, Proxies
 from dfs.runtime import Buffer
 from tests.conftest import ExpectedLogs
 from tests.gateway.s3.conftest import Client, Site

@@ -18,9 +18,9 @@ from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.sigv4 import SKEW_S
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.server import Server
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes
+from dfs.net.http.connection import Request
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed

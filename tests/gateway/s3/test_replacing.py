@@ -10,8 +10,8 @@ import pytest
 from dfs.gateway.s3 import xml
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes, SetXattr, Unlink
-from dfs.namespace import acls
-from dfs.namespace.acls import AclEntry
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.acls import AclEntry
 from tests.gateway.s3.inside import USERS, Inside, play_inside, policy
 from tests.support.s3_payloads import form
 

@@ -17,7 +17,7 @@ from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, SetAttributes, SetXattr
-from fuse._ciphertext import CERTAIN_BYTES
+from fuse.handlers.ciphertext import CERTAIN_BYTES
 from tests.gateway.s3.conftest import USERS, Client, Site
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.support.s3_payloads import DATA, WAYS, to_read

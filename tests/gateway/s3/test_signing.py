@@ -18,7 +18,7 @@ from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import sigv2, sigv4
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 from dfs.runtime.real import RealEnv
 
 KEY, SECRET = "AKIDEXAMPLEAKIDEXAMPLE", "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"

@@ -14,7 +14,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import lifecycle
 from dfs.messages.classes import Returns
 from dfs.messages.common import ROOT
-from dfs.namespace import extents
+from dfs.rules.namespace import extents
 from master.state import queries
 from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program
 from tests.simulation.cluster import Knobs

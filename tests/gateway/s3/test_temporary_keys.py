@@ -26,8 +26,8 @@ PART_BYTES, TOKEN_LIFE_S = 5 << 20, 10
 # A key lasts for an hour at least, unless the caller asks for less, which boto3 does not.
 WITH_SHORT_KEYS = """
 import runpy
-from dfs.gateway.s3.api import _sts
-_sts.DURATION_DEFAULT_S = 1
+from dfs.gateway.s3.api import sts
+sts.DURATION_DEFAULT_S = 1
 runpy.run_module("dfs.cli.main", run_name="__main__")
 """
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import trio
 
 from dfs.gateway.s3.server import Server
-from dfs.http.tls import Certificate
-from dfs.rpc.tls_contexts import Encryption, _make_certificate
+from dfs.net.http.tls import Certificate
+from dfs.net.rpc.tls_contexts import Encryption, _make_certificate
 from dfs.runtime.tls import TlsStream
 from tests.gateway.s3.simulated import BUCKET, Program, run
 from tests.support.s3_wire import ADDRESS, exchange_over

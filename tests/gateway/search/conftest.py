@@ -16,7 +16,7 @@ from dfs.errors import Failure
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
 from dfs.gateway.search.open_search import OpenSearch
-from dfs.http import json_client
+from dfs.net.http import json_client
 from tests.support.endpoints import free_port
 from tests.waiting import until
 

@@ -12,17 +12,14 @@ import tantivy
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs._search_query import Condition
-from dfs.crypt.marks import MARK
 from dfs.errors import Failure
 from dfs.gateway.s3.store.cipher import CUSTOMER, OURS
 from dfs.gateway.search import finding, service
-from dfs.gateway.search._tags import IGNORE, labels_of
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document, Engine, Query, Range
 from dfs.gateway.search.open_search import OpenSearch
+from dfs.gateway.search.tags import IGNORE, labels_of
 from dfs.gateway.search.words import Term
-from dfs.http import json_client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import (
     MakeLink,
@@ -33,6 +30,9 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.search import Search
+from dfs.net.http import json_client
+from dfs.remote.crypt.marks import MARK
+from dfs.rules.search_query import Condition
 from tests.gateway.search.conftest import ONE_SERVER
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
 from tests.support.documents import words_on_disk

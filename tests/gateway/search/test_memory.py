@@ -8,15 +8,15 @@ from pathlib import Path
 
 PROGRAM = """
 import ctypes, re, sys
-from dfs.daemon import _allocator
+from dfs.daemon import allocator
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document
 
 def heap_mib():
     return int(re.search(r"RssAnon:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10
 
-_allocator.limit_arenas(_allocator.SEARCH_ARENAS)
-_allocator.map_from(_allocator.SEARCH_BYTES)
+allocator.limit_arenas(allocator.SEARCH_ARENAS)
+allocator.map_from(allocator.SEARCH_BYTES)
 engine = Embedded(sys.argv[1])
 engine.open()
 before = heap_mib()

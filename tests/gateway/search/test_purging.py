@@ -13,7 +13,7 @@ from dfs.gateway.search.engine import Document, Query
 from dfs.gateway.search.open_search import OpenSearch
 from dfs.gateway.search.purging import Purger
 from dfs.gateway.search.words import Term
-from dfs.http import json_client
+from dfs.net.http import json_client
 from dfs.runtime.real import RealEnv
 from tests.support.documents import words_on_disk
 from tests.waiting import until

@@ -9,14 +9,14 @@ from urllib.parse import quote
 
 import pytest
 
-from dfs.admin.health import judge
+from dfs.admin.health.assessment import judge
 from dfs.client.masters.direct_queries import ask_all
 from dfs.client.tree import Tree
 from dfs.files.documents import Documents
 from dfs.gateway.search import indexer
-from dfs.gateway.search._tags import IGNORE
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
+from dfs.gateway.search.tags import IGNORE
 from dfs.messages.common import ROOT
 from dfs.messages.feed import TurnFeedOff
 from dfs.messages.operations import MakeLink, RemoveXattr, Rename, SetAttributes, SetXattr, Unlink

@@ -15,9 +15,9 @@ from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Token
 from dfs.gateway.web.call import API
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import PIECE_BYTES, Request, Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes
+from dfs.net.http.connection import PIECE_BYTES, Request, Response
 from dfs.runtime import Buffer
 from tests.client.doors import Doors
 from tests.client.scene import Scene

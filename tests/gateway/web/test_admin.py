@@ -16,7 +16,7 @@ from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
 from dfs.gateway.web.admin.frame import TABS
 from dfs.gateway.web.pages import _templates
 from dfs.gateway.web.routes import ROUTES
-from master.history._mass_changes import service as alerting
+from master.history.mass_changes import service as alerting
 from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
 from tests.master.history.expiring import first_alert
 from tests.support.scenarios import content

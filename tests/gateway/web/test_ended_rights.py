@@ -7,9 +7,9 @@ from contextlib import aclosing
 
 import pytest
 
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
+from dfs.net.http.connection import Request
 from tests.files.access_methods import KEY, S3
 from tests.gateway.web.site import ANN, BOB, Body, on_site
 from tests.support.web_shares import share

@@ -9,7 +9,7 @@ import pytest
 
 from dfs.admin import quota_trees
 from dfs.client.tree import Tree
-from dfs.gateway.people import handover
+from dfs.gateway.identity import handover
 from dfs.gateway.web.admin.frame import Root
 from dfs.gateway.web.api import start
 from dfs.messages.common import ROOT

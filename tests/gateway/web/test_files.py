@@ -13,7 +13,7 @@ from openapi_spec_validator import validate
 from dfs.gateway.web.api import openapi
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetQuota, SetXattr
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support.web_files import LONG, id_at, names_in, refusal
 from tests.support.web_jobs import Jobs

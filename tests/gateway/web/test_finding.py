@@ -12,7 +12,7 @@ import trio
 from PIL import Image
 
 from dfs.gateway.web.api.previews import DOCUMENT_MAX_BYTES
-from dfs.gateway.web.markdown import elements_of
+from dfs.gateway.web.previews.markdown import elements_of
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support.images import HEIC
 

@@ -13,9 +13,9 @@ import trio
 from dfs.errors import os_failure
 from dfs.files.trees import StoppedError
 from dfs.gateway.accounts.tokens import digest_of
-from dfs.gateway.web import jobs as records
 from dfs.gateway.web.gateway import Gateway
-from dfs.gateway.web.job_runner import Reported
+from dfs.gateway.web.jobs import job_records as records
+from dfs.gateway.web.jobs.job_runner import Reported
 from dfs.messages.trash import ListLost
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, User, on_site

@@ -8,8 +8,8 @@ from pathlib import Path
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeLink, SetAttributes, SetXattr
-from dfs.namespace import acls
-from dfs.namespace.permissions import READ, may
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.permissions import READ, may
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
 from tests.support.web_files import as_volume
 from tests.support.web_jobs import Jobs

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from dfs.gateway.web.job_steps import Work
-from dfs.gateway.web.jobs import SILENT_NS
+from dfs.gateway.web.jobs.job_records import SILENT_NS
+from dfs.gateway.web.jobs.job_steps import Work
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
@@ -100,7 +100,7 @@ def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(
     tmp_path: Path, monkeypatch
 ) -> None:
     kept = 10
-    monkeypatch.setattr("dfs.gateway.web.jobs.KEPT", kept)
+    monkeypatch.setattr("dfs.gateway.web.jobs.job_records.KEPT", kept)
 
     async def work(site: Site) -> None:
         ann, bob, eve, guest = [await site.user(one) for one in (ANN, BOB, EVE, GUEST)]

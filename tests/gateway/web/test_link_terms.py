@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import trio
 
-from dfs.gateway.accounts._link_terms import RESUME_NS
+from dfs.gateway.accounts.link_terms import RESUME_NS
 from tests.gateway.web.site import ANN, on_site
 from tests.support.short_waits import advance_wall_time
 from tests.support.web_shares import share, status

@@ -11,14 +11,14 @@ import trio
 
 from dfs.gateway.web.feed_reader import POLL_S
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.namespace import acls, creation
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import range_of
-from dfs.namespace.tables import DENTRIES
+from dfs.net.http.connection import Request
+from dfs.rules.namespace import acls, creation
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import range_of
+from dfs.rules.namespace.tables import DENTRIES
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, EVE, Body, Site, User, on_site

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import trio
 
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.trash import SetKeep
+from dfs.net.http.connection import Request
 from tests.gateway.web.site import ANN, EVE, Site, on_site
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import names, read

@@ -12,10 +12,10 @@ from joserfc.jwk import ECKey, OctKey
 from msgspec.structs import replace
 
 from dfs.gateway.accounts.tokens import Token
-from dfs.gateway.people.claims import name_stem, trusted_email
-from dfs.gateway.people.identities import DAY_NS
-from dfs.gateway.people.open_id import Vouched
-from dfs.gateway.people.providers import Provider
+from dfs.gateway.identity.claims import name_stem, trusted_email
+from dfs.gateway.identity.identities import DAY_NS
+from dfs.gateway.identity.open_id import Vouched
+from dfs.gateway.identity.providers import Provider
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.auth.keys import User as S3User
 from tests.gateway.web.site import ANN, BOB, Site, User, on_site

@@ -66,7 +66,7 @@ os.execv(sys.argv[2], sys.argv[2:])
 
 
 def output(data: bytes, *before: str) -> bytes:
-    program = "from dfs.gateway.web.thumbnail_worker import main; main(100)"
+    program = "from dfs.gateway.web.previews.thumbnail_worker import main; main(100)"
     command = [*before, sys.executable, "-c", program]
     return subprocess.run(command, input=data, stdout=subprocess.PIPE, check=True).stdout
 

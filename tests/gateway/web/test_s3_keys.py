@@ -8,11 +8,11 @@ import trio
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
-from dfs.files._records.upkeep import Records
+from dfs.files.records.upkeep import Records
 from dfs.gateway.accounts.system_users import Machine
-from dfs.gateway.people._web_identities import CACHED_S, REFETCH_S, WebIdentities
+from dfs.gateway.identity.web_identities import CACHED_S, REFETCH_S, WebIdentities
 from dfs.gateway.s3.gateway import Gateway
-from dfs.gateway.web.api import _s3_keys
+from dfs.gateway.web.api import s3_keys
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, on_site
 from tests.support.open_id import Idp, add, browser
 from tests.support.open_id import idp as idp
@@ -77,7 +77,7 @@ def test_nobody_gets_a_key_that_is_stronger_than_the_login(tmp_path, monkeypatch
         assert (await bob.good("GET", "s3-keys"))["keys"] == [made | {"secret_key": None}]
         assert (await ann.good("GET", "s3-keys"))["keys"] == []
         assert (await ann.ask("DELETE", f"s3-keys/{made['access_key']}")).status == 404
-        monkeypatch.setattr(_s3_keys, "KEYS_MAX", 1)
+        monkeypatch.setattr(s3_keys, "KEYS_MAX", 1)
         assert (await bob.ask("POST", "s3-keys", wanted)).status == 409
         await people.own_keys.turn(on=False)
         assert (await ann.ask("POST", "s3-keys", wanted)).status == 403

@@ -9,7 +9,7 @@ import pytest
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.trash import EmptyTrash, SetKeep
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import TEAM, acl

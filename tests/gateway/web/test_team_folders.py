@@ -13,7 +13,7 @@ from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, SetXattr
-from dfs.namespace import acls
+from dfs.rules.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
 from tests.support.web_jobs import Jobs
 from tests.support.web_shares import status

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfs.admin import quota_trees
 from dfs.gateway.accounts.team_folders import make_team_folder
-from dfs.gateway.people import handover
+from dfs.gateway.identity import handover
 from dfs.gateway.web.admin.frame import Root
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
 from tests.support.sim_files import change_mode

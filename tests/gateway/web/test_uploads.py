@@ -13,10 +13,10 @@ from dfs.client import snapshots
 from dfs.config import ChunkserverLimits
 from dfs.gateway.web import uploads
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, Unlink
 from dfs.messages.trash import SetKeep
+from dfs.net.http.connection import Request
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site

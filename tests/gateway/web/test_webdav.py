@@ -10,9 +10,9 @@ from xml.etree import ElementTree
 import pytest
 
 from dfs.errors import Refusal
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
+from dfs.net.http.connection import Request
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site
 from tests.support.short_waits import advance_wall_time
 

@@ -13,9 +13,9 @@ import pytest
 
 from dfs.gateway.web import zip_format, zips
 from dfs.gateway.web.zip_format import ZipEntry
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes
+from dfs.net.http.connection import Request
 from tests.gateway.web.site import ANN, BOB, Body, Site, on_site
 from tests.support.web_files import LONG
 

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from dfs.namespace import acls, flags
-from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
+from dfs.rules.namespace import acls, flags
+from dfs.rules.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.namespace.kernel_oracle import change_flags, flags_of
 from tests.support.syscalls import copy_file_range, described, rename_with

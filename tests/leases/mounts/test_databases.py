@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 
 pytestmark = pytest.mark.mount
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from tests.local.driver import Local
 
 pytestmark = pytest.mark.mount

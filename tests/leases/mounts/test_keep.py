@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fuse import mountpoints
+from fuse.lifecycle import mountpoints
 from tests.local.driver import Local
 from tests.log_lines import following, line_with
 

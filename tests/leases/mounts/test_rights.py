@@ -18,8 +18,8 @@ import pytest
 
 from dfs.config import Mount
 from dfs.messages.common import ROOT, Credentials
-from dfs.namespace import acls, flags
-from fuse.kernel_cache import MARGIN_S
+from dfs.rules.namespace import acls, flags
+from fuse.coherence.kernel_cache import MARGIN_S
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.namespace.kernel_oracle import as_caller, change_flags
 from tests.support.syscalls import BOB, CAPABILITY, READ_BY_BOB, in_directory, opened, refused

@@ -14,11 +14,11 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Rename, Unlink
 from dfs.messages.recovery import FetchDump, FindDump
-from dfs.namespace.records import Extent, key
+from dfs.rules.namespace.records import Extent, key
 from dfs.runtime import WriteBatch
-from master.backup import _recorder, _retention, actions, refounding
+from master.backup import actions, recorder, refounding, retention
 from master.backup import dumps as dumps_module
-from master.backup._changes import Restored
+from master.backup.changes import Restored
 from master.backup.dumps import AFTER, BY_CLOCK
 from master.state import queries
 from master.tables import CHUNKS, EXTENTS
@@ -54,7 +54,7 @@ OFTEN = {"snapshot_interval_s": 2.0, "snapshots_kept": 5, "dump_delay_max_s": 30
 
 @pytest.fixture(autouse=True)
 def small_dumps_count_as_large(monkeypatch):
-    monkeypatch.setattr(_retention, "SMALL_BYTES", 10 * KIB)
+    monkeypatch.setattr(retention, "SMALL_BYTES", 10 * KIB)
 
 
 def disk_of(cluster, node=None):
@@ -134,8 +134,8 @@ def test_every_file_restores_the_state_of_its_moment(tmp_path, expected_logs, mo
     """Dumps are slow and masters die, while files are written early, or not at all."""
     expected_logs("")
     random, digests, checked = Random(seed), {}, set()
-    monkeypatch.setattr(_recorder, "DUE_BYTES", random.choice([10, 40, 4000]) * KIB)
-    monkeypatch.setattr(_recorder, "MOST_BYTES", random.choice([4, 100]) * _recorder.DUE_BYTES)
+    monkeypatch.setattr(recorder, "DUE_BYTES", random.choice([10, 40, 4000]) * KIB)
+    monkeypatch.setattr(recorder, "MOST_BYTES", random.choice([4, 100]) * recorder.DUE_BYTES)
     header_of = dumps_module.header_of
 
     def noting_the_digest(store, *arguments):
@@ -319,7 +319,7 @@ def test_the_listing_names_the_last_file_and_a_snapshot_needs_no_dump(tmp_path):
 @pytest.mark.parametrize("cause", ["memory", "store", "deleted dump", "cut dump", "disk"])
 def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, cause):
     if cause == "memory":
-        monkeypatch.setattr(_recorder, "MOST_BYTES", 20 * KIB)
+        monkeypatch.setattr(recorder, "MOST_BYTES", 20 * KIB)
 
     def failing(*_):
         raise OSError(5, "Input/output error")
@@ -337,7 +337,7 @@ def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, c
             disk_of(cluster).write_file(f"{DIRECTORY}/{old}", b"DFSMDUMP")
         with Taps() as taps:
             if cause == "disk":
-                taps.replace(_recorder._changes, "verify_alone", failing)
+                taps.replace(recorder._changes, "verify_alone", failing)
             assert await dumps._save(BY_CLOCK)
         assert finished(cluster)[-1] > old
         assert not changes(cluster)
@@ -368,7 +368,7 @@ def test_for_space_older_dumps_go_with_their_changes(tmp_path, expected_logs):
 def test_a_dump_of_a_few_times_the_small_size_is_replaced_after_as_many_intervals(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(_retention, "SMALL_BYTES", 120 * KIB)
+    monkeypatch.setattr(retention, "SMALL_BYTES", 120 * KIB)
 
     async def scenario(cluster):
         await continued(cluster)
@@ -431,8 +431,8 @@ def test_changes_displace_old_dumps_and_go_on_while_no_new_one_fits(tmp_path, ex
 def test_a_mirrors_source_keeps_the_chunks_of_its_newest_file(tmp_path, monkeypatch, expected_logs):
     """Changes are written early while a slow dump is made. They cannot be loaded until it ends."""
     expected_logs("")
-    monkeypatch.setattr(_retention, "SMALL_BYTES", 1)
-    monkeypatch.setattr(_recorder, "DUE_BYTES", 10 * KIB)
+    monkeypatch.setattr(retention, "SMALL_BYTES", 1)
+    monkeypatch.setattr(recorder, "DUE_BYTES", 10 * KIB)
 
     async def scene(sites):
         dumps, disk = sites.a.cluster.leading()._dumps, sites.world.env("a-master-1").disk
@@ -470,7 +470,7 @@ def test_a_mirrors_source_keeps_the_chunks_of_its_newest_file(tmp_path, monkeypa
             await overwrite(10, 11, 12)
             assert dumps._recorder.files_written
             assert not lost_chunks()
-            monkeypatch.setattr(_recorder, "DUE_BYTES", 1 << 30)
+            monkeypatch.setattr(recorder, "DUE_BYTES", 1 << 30)
             may_end.set()
         await overwrite(13, 14, 15)
         assert not lost_chunks()

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from dfs.config import MasterLimits
 from dfs.runtime.real import RealDisk
-from master.backup._directory import FREEING_S, Directory
+from master.backup.directory import FREEING_S, Directory
 
 
 class LateDisk(RealDisk):

@@ -13,9 +13,9 @@ from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import CommitWrite, MakeDirectory
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import Extent, encode_blob, key, key2, key_number
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import Extent, encode_blob, key, key2, key_number
 from dfs.runtime import WriteBatch
 from dfs.runtime.real import RealEnv
 from master import tables as names

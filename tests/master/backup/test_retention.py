@@ -10,8 +10,8 @@ from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.runtime import Env
-from master.backup import _retention
 from master.backup import format as dump_format
+from master.backup import retention
 from master.backup.dumps import ASKED, BY_CLOCK
 from tests.simulation.cluster import SimCluster
 from tests.support.short_waits import with_defaults
@@ -35,7 +35,7 @@ KIB, MIB, GIB, HOUR_S = 1 << 10, 1 << 20, 1 << 30, 3600
 )
 def test_the_dumps_that_stay_cover_a_day(continued_hours, kept):
     continued_s = [hours * HOUR_S for hours in continued_hours]
-    assert _retention.count_kept(MasterLimits(), continued_s) == kept
+    assert retention.count_kept(MasterLimits(), continued_s) == kept
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_the_dumps_that_stay_cover_a_day(continued_hours, kept):
     ],
 )
 def test_only_a_large_dump_is_continued(limits, dump_bytes, budget_bytes):
-    assert _retention.budget_bytes(limits, dump_bytes) == budget_bytes
+    assert retention.budget_bytes(limits, dump_bytes) == budget_bytes
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_only_a_large_dump_is_continued(limits, dump_bytes, budget_bytes):
 )
 def test_the_larger_a_quiet_state_the_rarer_its_dumps(dump_bytes, hours):
     def is_due(hour):
-        return _retention.is_dump_due(MasterLimits(), dump_bytes=dump_bytes, age_s=hour * HOUR_S)
+        return retention.is_dump_due(MasterLimits(), dump_bytes=dump_bytes, age_s=hour * HOUR_S)
 
     assert next(filter(is_due, range(1000))) == hours
     assert is_due(-1)  # the clock was set back

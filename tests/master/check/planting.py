@@ -9,7 +9,7 @@ from typing import Any
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Refused
 from dfs.messages.operations import MakeLink, MakeSymlink, SetXattr
-from dfs.namespace.records import Extent, Inode, key, key2
+from dfs.rules.namespace.records import Extent, Inode, key, key2
 from master import tables as names
 from master.check.state import check_state
 from master.scanning.findings import Discard, Found, ResyncChunk

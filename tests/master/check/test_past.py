@@ -9,8 +9,8 @@ import pytest
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Refused
 from dfs.messages.operations import CommitWrite
-from dfs.namespace import snapshot_inodes
-from dfs.namespace.records import NUMBER_END, key, key2, range_of
+from dfs.rules.namespace import snapshot_inodes
+from dfs.rules.namespace.records import NUMBER_END, key, key2, range_of
 from master import tables as names
 from master.check.collector import FindingCollector
 from master.check.past import starting_with
@@ -18,8 +18,8 @@ from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.scanning import findings
 from master.state import snapshots
 from master.state.commands import MendRecords
-from master.state.past import INDEX, PAST, Old
 from master.state.records import encode_number
+from master.state.snapshots.past import INDEX, PAST, Old
 from master.tables import SETTINGS
 from tests.master.check.planting import Planted
 from tests.master.state.history_model import Snapshotting

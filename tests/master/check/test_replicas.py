@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.checking import Severity
 from dfs.messages.chunks import ListedReplica, ReplicaState
 from dfs.messages.cluster import DiskState
+from dfs.rules.chunk.redundancy import Redundancy
 from master.check.replicas import Row, Servers, compare, confirmed, same_moment
 from master.scanning.findings import Discard, Found, Kind, ResyncChunk, severity_of
 from master.state.records import Chunk

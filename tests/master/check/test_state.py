@@ -7,12 +7,12 @@ from collections.abc import Callable
 import msgpack
 import pytest
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import (
+from dfs.rules.chunk.redundancy import Redundancy
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import (
     Extent,
     decode_entry,
     encode_blob,

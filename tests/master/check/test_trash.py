@@ -6,10 +6,12 @@ import pytest
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.namespace.records import encode_entry, key
-from dfs.upgrade.levels import HIGHEST
-from master.state import feed, name_index, trash
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace.records import encode_entry, key
+from master.state import trash
+from master.state.activity import feed
 from master.state.commands import IndexNames, KeepLost, RaiseLevel, RestoreName, SetFeed
+from master.state.files import name_index
 from master.tables import DENTRIES, SETTINGS
 from tests.master.check.planting import Planted
 

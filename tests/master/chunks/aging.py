@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES
-from master.chunks import _copysets
+from dfs.rules.chunk.redundancy import Redundancy
+from master.chunks import copysets
 from master.chunks.fleet import ServerView
 from master.chunks.repair_plan import Copy, Needs, find_shifts, plan, shift_for
 
@@ -35,7 +35,7 @@ class AgingCluster:
         self.fleet = {id: view(id, self._size_bytes) for id in range(1, SERVERS + 1)}
         self.chunks: list[list[int]] = [[] for _ in range(chunks)]
         for chunk in self.chunks:
-            for server in _copysets.draw(list(self.fleet.values()), COPIES, SERVERS, self._random):
+            for server in copysets.draw(list(self.fleet.values()), COPIES, SERVERS, self._random):
                 self._add(chunk, server.id)
 
     def sets(self) -> set[frozenset[int]]:

@@ -56,9 +56,9 @@ from dfs.messages.operations import (
     DropReplicas,
     Unlink,
 )
-from dfs.rpc import Connection, Endpoint, Handlers, Identity, Request, connect, serve
+from dfs.net.rpc import Connection, Endpoint, Handlers, Identity, Request, connect, serve
+from dfs.rules.levels import OURS, Release
 from dfs.runtime import Env
-from dfs.upgrade.levels import OURS, Release
 from master.leadership import Leadership
 from master.server import MasterServer
 from tests.simulation.world import World

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.chunk.redundancy import Redundancy
+from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.missing_replicas import Holders, Lacks, MissingReplicas
 from master.chunks.replica_notes import MISSING, Note
 from master.state.records import Chunk

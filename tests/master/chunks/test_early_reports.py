@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
+from chunkserver.control.leader import ControlConnection
 from chunkserver.data_path import DataPath
-from chunkserver.leader import ControlConnection
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import FetchReplica, ReportChunk, SettleChunk
 from master.chunks.early_reports import EarlyReports

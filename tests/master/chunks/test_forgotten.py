@@ -16,7 +16,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaInfo
 from dfs.messages.cluster import FetchReplica, ReportSuspicions, SettleChunk, Suspicion
 from dfs.messages.common import Done
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeServer, FakeWriter, servers_of
 from tests.support.fake_repair import LIMITS, simulate

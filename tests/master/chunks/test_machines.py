@@ -10,7 +10,7 @@ from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.cluster import GetClusterStatus
-from dfs.upgrade.levels import OURS, Release
+from dfs.rules.levels import OURS, Release
 from master.state.level import level_at_least
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import FakeCluster, FakeWriter, servers_of

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.chunk import bitmaps
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -26,7 +25,8 @@ from dfs.messages.cluster import (
 from dfs.messages.common import ROOT, Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import CommitWrite
-from dfs.namespace.records import key
+from dfs.rules.chunk import bitmaps
+from dfs.rules.namespace.records import key
 from master.state.queries import chunk_by_handle
 from master.state.records import Packing
 from master.tables import CHUNKS

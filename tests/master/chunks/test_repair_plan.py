@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES
+from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.fleet import ServerView
 from master.chunks.missing_replicas import Holders
 from master.chunks.repair_plan import (

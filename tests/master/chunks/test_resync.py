@@ -18,7 +18,7 @@ from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DeleteReplicas, ReportSuspicions, SettleChunk, Suspicion
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import DropReplicas
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from dfs.runtime import Env
 from master.state import queries
 from master.state.commands import ChangeReplicas, KeepLost

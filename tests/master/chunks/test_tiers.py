@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dfs.chunk.redundancy import Redundancy
 from dfs.layout import CHUNK_BYTES
+from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.fleet import ServerView
 from master.chunks.placement import Candidate, choose
 from master.chunks.repair_plan import Copy, Needs, Remove, Shift, classify, find_shifts, plan

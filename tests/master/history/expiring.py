@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dfs.admin._alerts import of_all_shards
+from dfs.admin.alerts import of_all_shards
 from dfs.client import Client, snapshots
-from dfs.messages._alerts import Alert
+from dfs.messages.alerts import Alert
 from dfs.messages.snapshots import CreateSnapshot, Schedule, SetSchedule, Snapshot
 
 

@@ -29,10 +29,10 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
-from dfs.namespace import queries
-from dfs.namespace.records import key
-from dfs.namespace.tables import XATTRS
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace import queries
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import XATTRS
 from master.history.snapshots import diff
 from master.state import snapshots
 from master.state.commands import DropSnapshot, RaiseLevel, ShowSnapshot, SweepPast, TakeSnapshot

@@ -6,25 +6,25 @@ import errno
 
 import pytest
 
-from dfs.admin import master_health, service_health
+from dfs.admin.health import master_health, service_health
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
-from dfs.messages._alerts import Alert, DismissAlert
+from dfs.messages.alerts import Alert, DismissAlert
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.snapshots import BEFORE_REWIND, SetSchedule
-from dfs.namespace.paths import HIDDEN
-from dfs.upgrade.levels import REWIND, SHARDS
+from dfs.rules.levels import REWIND, SHARDS
+from dfs.rules.namespace.paths import HIDDEN
 from master.access import space
 from master.history import trash_limits
 from master.history.snapshots import retention, service
-from master.history.snapshots._fallbacks import fallbacks
-from master.state import _occasions
+from master.history.snapshots.fallbacks import fallbacks
 from master.state import snapshots as state
 from master.state.commands import ProtectSnapshot, RaiseLevel, SkipSnapshot, TakeSnapshot
+from master.state.snapshots import occasions
 from tests.client.scene import MIB
 from tests.master.history.expiring import before_rewind, eventually, listed, next_hour
 from tests.master.state.machine_driver import Driver
@@ -106,7 +106,7 @@ def test_they_expire_by_age_unless_a_rewind_protects_them(tmp_path):
         undo = await before_rewind(rig.client, target.number)
         assert (undo.occasion, undo.name[:9]) == (BEFORE_REWIND, b"rewind-20")
         choice = rig.cluster.leadership().snapshots._retention
-        day_ns = _occasions.TARGET_NS
+        day_ns = occasions.TARGET_NS
         last_hour_ns = (await listed(rig.client))[1].taken_ns
         for now_ns, left in (
             (last_hour_ns + day_ns + 1, [target, undo]),
@@ -116,12 +116,12 @@ def test_they_expire_by_age_unless_a_rewind_protects_them(tmp_path):
             choice._retention_ns = lambda now_ns=now_ns: now_ns
             await eventually(rig, lambda: choice.next() is None)
             assert await listed(rig.client) == left
-        assert not _occasions.targets(rig.tables, 0)
+        assert not occasions.targets(rig.tables, 0)
 
     play(tmp_path, scenario, knobs=SLOW)
 
 
-@case(constants=((_occasions, "KEPT_MAX", 2),), knobs=SLOW)
+@case(constants=((occasions, "KEPT_MAX", 2),), knobs=SLOW)
 async def test_the_oldest_one_of_too_many_goes_unless_it_is_protected(rig: Rig):
     first = await before_rewind(rig.client, 0, b"same")
     for _ in range(3):
@@ -131,7 +131,7 @@ async def test_the_oldest_one_of_too_many_goes_unless_it_is_protected(rig: Rig):
     assert await outcome(before_rewind(rig.client, 99)) == "ENOENT"
 
 
-@case(constants=((_occasions, "OF_VOLUME_MAX", 1),), knobs=SLOW)
+@case(constants=((occasions, "OF_VOLUME_MAX", 1),), knobs=SLOW)
 async def test_a_volume_takes_only_those_before_rewinds_and_waits_for_its_turn(rig: Rig):
     target = (await take(rig.client, b"target")).number
     ours, theirs = await rig.honest(), await rig.honest(rig.theirs)
@@ -223,7 +223,7 @@ def test_the_fallback_is_the_newest_one_of_an_hour_ago_or_else_the_oldest():
     assert chosen(1, 90, every_s=0) == []
 
 
-@case(constants=((_occasions, "KEPT_MAX", 1), (service, "_OF_PEOPLE_MAX", 3)), knobs=SLOW)
+@case(constants=((occasions, "KEPT_MAX", 1), (service, "_OF_PEOPLE_MAX", 3)), knobs=SLOW)
 async def test_only_a_persons_own_rewinds_displace_their_undo(rig: Rig):
     hers, names = await before_rewind(rig.client, 0, person=1), []
     for _ in range(3):

@@ -18,8 +18,10 @@ from dfs.messages.snapshots import Schedule
 from master.access.space import FREE_FLOOR
 from master.chunks.servers import FREE_LEAST
 from master.history.trash_limits import FREED_LEAST, LOOK_S, SHORT_S, TrashLimits
-from master.state import _occasions, evictions, snapshots, trash
+from master.state import snapshots, trash
+from master.state.activity import evictions
 from master.state.commands import ProtectSnapshot, SetSchedule
+from master.state.snapshots import occasions
 from tests.master.history.expiring import eventually, next_hour
 from tests.simulation.cluster import SimCluster
 from tests.simulation.taps import Taps
@@ -268,7 +270,7 @@ def test_a_protected_snapshot_and_its_removed_files_stay(tmp_path, expected_logs
         async with cluster.client() as client:
             fallback, target, _ = await fill_with_history(cluster, client, hours=2)
             await cluster.leadership().leases.propose(ProtectSnapshot(target, 0))
-            assert target in _occasions.protected(cluster.leading().tables, client.now_ns())
+            assert target in occasions.protected(cluster.leading().tables, client.now_ns())
             await lack(cluster, 4 * FILE_BYTES)
             await cluster.world.clock.sleep(2 * LOOK_S)
             assert (kept(cluster), lost(cluster)) == ([fallback, target], [b"0"])

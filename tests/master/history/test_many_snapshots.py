@@ -2,8 +2,8 @@
 
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.common import ROOT
-from dfs.rpc import codec
-from master.state import chunkmap
+from dfs.net.rpc import codec
+from master.state.chunks import chunkmap
 from tests.support.scenarios import content
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import Rig, case, get, put

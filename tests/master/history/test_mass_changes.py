@@ -8,23 +8,24 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from dfs.admin._alerts import of_all_shards, remedy, rewind_command
-from dfs.admin.service_health import of_alerts
-from dfs.client._alerts import dismiss, open_alerts
+from dfs.admin.alerts import of_all_shards, remedy, rewind_command
+from dfs.admin.health.service_health import of_alerts
+from dfs.client.alerts import dismiss, open_alerts
 from dfs.layout import ROOT_INODE
-from dfs.messages._alerts import Alert
+from dfs.messages.alerts import Alert
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.credentials import Role
 from dfs.messages.operations import Keep, Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.snapshots import ON_ALERT
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import key
-from dfs.namespace.rights import S3_RECORD
-from dfs.upgrade.levels import ALERT_SCOPES, REWIND
-from master.history._mass_changes import service
+from dfs.rules.levels import ALERT_SCOPES, REWIND
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.rights import S3_RECORD
+from master.history.mass_changes import service
 from master.history.snapshots import service as snapshot_service
-from master.state import _alerts, snapshots
+from master.state import snapshots
+from master.state.activity import alerts as activity_alerts
 from master.state.commands import RaiseLevel
 from master.tables import SETTINGS
 from tests.gateway.s3.inside import BUCKET, USERS, Inside, play_inside
@@ -134,8 +135,8 @@ async def examined(rig, client, cluster=None) -> list[Alert]:
     await eventually(
         rig, lambda: not (alerts._is_examining or any(a.has_news for _, a in actors()))
     )
-    await eventually(rig, lambda: all(one.taken for one in _alerts.listed(tables)))
-    return _alerts.listed(tables)
+    await eventually(rig, lambda: all(one.taken for one in activity_alerts.listed(tables)))
+    return activity_alerts.listed(tables)
 
 
 @pytest.mark.parametrize(
@@ -210,7 +211,7 @@ async def test_files_that_are_still_being_written_do_not_count(rig: Rig):
         await truncate(client, folder, name, 0)
     await client.commit()
     await rig.clock.sleep(10)
-    assert not _alerts.listed(rig.tables)
+    assert not activity_alerts.listed(rig.tables)
     for file in opened:
         await file.close()
     assert await examined(rig, client)
@@ -229,7 +230,7 @@ async def test_damage_counts_across_sessions_and_no_lease_is_recalled(rig: Rig):
     recalls = leadership.alerts._shared.meter.recalls
     before = sum(recalls.buckets)
     async with leadership.snapshots.turn:  # the alert's snapshot would recall some
-        await eventually(rig, lambda: _alerts.listed(rig.tables))
+        await eventually(rig, lambda: activity_alerts.listed(rig.tables))
         assert sum(recalls.buckets) == before
     [alert] = await examined(rig, rig.client)
     assert (alert.client, alert.files, alert.owners) == ("script", FILES, (0,))
@@ -311,9 +312,9 @@ def test_below_level_19_an_alert_is_stored_as_0_19_did():
         driver = Driver()
         driver.command(RaiseLevel(level))
         driver.command(Alert(0, 1, "client", 0, 0, ROOT_INODE, 50, 1, 1, 0, folders=(7,)))
-        stored = driver.tables.get(SETTINGS, _alerts.ALERTS + key(1))
+        stored = driver.tables.get(SETTINGS, activity_alerts.ALERTS + key(1))
         assert len(msgpack.decode(stored[1:])) == 1 + fields
-        assert _alerts.listed(driver.tables)[0].folders == (7,) * (level == ALERT_SCOPES)
+        assert activity_alerts.listed(driver.tables)[0].folders == (7,) * (level == ALERT_SCOPES)
 
 
 @case(knobs=SLOW)
@@ -337,7 +338,7 @@ async def test_it_grows_under_the_next_leader_and_protects_until_it_is_dismissed
     for file in files:
         await rename(client, *file)
     async with rig.cluster.leadership().snapshots.turn:  # this leader takes no snapshot
-        await eventually(rig, lambda: _alerts.listed(rig.tables))
+        await eventually(rig, lambda: activity_alerts.listed(rig.tables))
         await rig.fail_over()
     await examined(rig, client)
     await next_hour(client, keep=1)
@@ -369,7 +370,7 @@ async def test_it_names_a_credential_and_expires(rig: Rig):
     [alert] = await examined(rig, client)
     assert (alert.client, alert.protected) == ("credential tenant-1: tenant-1", 0)
     assert await outcome(open_alerts(client)) == "EACCES"
-    await eventually(rig, lambda: not _alerts.listed(rig.tables))
+    await eventually(rig, lambda: not activity_alerts.listed(rig.tables))
 
 
 @case(logs=RAISED, play=sharded.play)
@@ -390,7 +391,7 @@ def test_alerts_are_limited_and_displace_none():
     driver.command(RaiseLevel(REWIND))
     for volume in [7] * 5 + list(range(8, 40)) + [0] * 40:
         driver.command(Alert(0, 1, "client", volume, 0, ROOT_INODE, 50, 1, 1, 0))
-    volumes = [one.volume for one in _alerts.listed(driver.tables)]
+    volumes = [one.volume for one in activity_alerts.listed(driver.tables)]
     assert volumes == [7, 7, *range(8, 22), *[0] * 16]
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs.namespace._mass_changes import SUSPICIOUS_FILES
+from dfs.rules.damage.mass_changes import SUSPICIOUS_FILES
 from tests.local.driver import Local
 from tests.support.mounted_trash import dfs
 from tests.support.scenarios import content

@@ -11,11 +11,11 @@ import pytest
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
-from dfs.namespace.records import range_of
-from dfs.namespace.tables import DENTRIES, Tables
+from dfs.rules.namespace.records import range_of
+from dfs.rules.namespace.tables import DENTRIES, Tables
 from master.leases import leases, row_replies
-from master.state.past import AsOf, Pair
 from master.state.snapshots import scans
+from master.state.snapshots.past import AsOf, Pair
 from tests.client.scene import Scene, create, play
 from tests.master.state.history_model import Snapshotting
 from tests.simulation.taps import Taps

@@ -18,8 +18,8 @@ from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import CreateSnapshot
 from master.history.snapshots import retention
 from master.history.snapshots.summary import summary
-from master.state import evictions
 from master.state import snapshots as state
+from master.state.activity import evictions
 from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
 from master.state.snapshots import LEVEL
 from tests.client.scene import MIB, Scene, play

@@ -15,8 +15,8 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
-from dfs.namespace.records import encode_entry, key
-from dfs.namespace.tables import DENTRIES
+from dfs.rules.namespace.records import encode_entry, key
+from dfs.rules.namespace.tables import DENTRIES
 from master.leases.claims import first_violation
 from master.leases.table import LeaseTable
 from tests.master.state.memory_tables import MemoryTables

@@ -7,7 +7,6 @@ from functools import partial
 
 import pytest
 
-from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Done
@@ -21,9 +20,10 @@ from dfs.messages.operations import (
     SetContents,
     Unlink,
 )
-from dfs.namespace.records import key
-from dfs.rpc.codec import encode
-from dfs.upgrade.levels import HIGHEST, SYNC
+from dfs.net.rpc.codec import encode
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import HIGHEST, SYNC
+from dfs.rules.namespace.records import key
 from master.leases.dry_run import (
     Scratch,
     _after_early_unlinks,
@@ -31,7 +31,8 @@ from master.leases.dry_run import (
     _without_new_small_files,
     dry_run,
 )
-from master.state import StateMachine, feed
+from master.state import StateMachine
+from master.state.activity import feed
 from master.state.commands import (
     ApplyOperations,
     CommandBatch,

@@ -16,12 +16,12 @@ from dfs.config import ChunkserverLimits
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
 from dfs.messages.packs import OLDER_PACKS_MAX
-from master.packs._costs import dead_blocks
-from master.packs._costs.lifetimes import Lifetimes
 from master.packs.chunk_uses import EXTENT_KEY_BYTES, Use
+from master.packs.costs import dead_blocks
+from master.packs.costs.lifetimes import Lifetimes
 from master.state import queries
 from master.state.commands import KeepLost
-from master.state.pack_commands import NoteBusy
+from master.state.packs.pack_commands import NoteBusy
 from master.state.records import Chunk
 from master.state.snapshots import Record
 from tests.support.scenarios import content

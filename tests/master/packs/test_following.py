@@ -9,9 +9,9 @@ import pytest
 
 from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
-from dfs.upgrade.levels import ENCRYPTED_REPLICAS
+from dfs.rules.levels import ENCRYPTED_REPLICAS
 from master import upgrade
-from master.state.pack_commands import NoteBusy
+from master.state.packs.pack_commands import NoteBusy
 from tests.support.scenarios import content
 from tests.support.sim_packs import CHUNKS, Packs, simulate
 

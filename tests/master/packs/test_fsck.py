@@ -8,20 +8,21 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import piece_checksums
 from dfs.cli.operators.fsck_client import Checks
 from dfs.client import classes, snapshots
 from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
-from dfs.namespace.records import encode_blob, key, key2
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.chunk.checksums import piece_checksums
+from dfs.rules.namespace.records import encode_blob, key, key2
 from master.check.state import check_state
 from master.leases.dry_run import Scratch
 from master.packs.jobs import Jobs
 from master.scanning.findings import Found
-from master.state import packs, queries
+from master.state import queries
 from master.state.commands import CommandBatch
 from master.state.machine import StateMachine
+from master.state.packs import pack_rows
 from master.tables import CHUNKS, SETTINGS
 from tests.simulation.cluster import KEYS_DIR
 from tests.support.scenarios import content
@@ -50,9 +51,12 @@ def test_damaged_rows_are_found_and_what_follows_from_others_is_repaired(tmp_pat
         await two_files(p)
         assert await found(p, deep=True) == []
         [pack] = p.packs()
-        at, handle = packs.PACKS + key(pack.number), next(packs.users(p.tables, pack.number))[0]
-        use = packs.USES + key2(pack.number, handle)
-        hook = packs.hook_keys(handle, queries.chunk_by_handle(p.tables, handle).packing)[0]
+        at, handle = (
+            pack_rows.PACKS + key(pack.number),
+            next(pack_rows.users(p.tables, pack.number))[0],
+        )
+        use = pack_rows.USES + key2(pack.number, handle)
+        hook = pack_rows.hook_keys(handle, queries.chunk_by_handle(p.tables, handle).packing)[0]
         piece = queries.chunk_by_handle(p.tables, pack.body.handles[1])
 
         def row(**changes) -> bytes:
@@ -71,7 +75,7 @@ def test_damaged_rows_are_found_and_what_follows_from_others_is_repaired(tmp_pat
             (SETTINGS, at, b"\1junk", "lost-chunk", False),
             (SETTINGS, at, row(items=bytes(4)), "lost-chunk", False),
             (SETTINGS, at, row(storage_class=99), "no-class", False),
-            (SETTINGS, packs.USES + b"x", b"\1", "unreadable-record", False),
+            (SETTINGS, pack_rows.USES + b"x", b"\1", "unreadable-record", False),
             (CHUNKS, key(handle), None, "pack-record", False),
         ):
             tables = Scratch(p.tables)

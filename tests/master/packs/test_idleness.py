@@ -5,11 +5,12 @@ from __future__ import annotations
 from dfs.client import classes
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
-from dfs.namespace import extents
-from dfs.namespace.queries import find_inode
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.queries import find_inode
 from master.packs import idleness
-from master.state import inode_classes, queries
-from master.state.pack_commands import PassOnIdle
+from master.state import queries
+from master.state.packs import inode_classes
+from master.state.packs.pack_commands import PassOnIdle
 from tests.simulation.cluster import Knobs
 from tests.support.scenarios import read_file
 from tests.support.sim_packs import Packs, simulate

@@ -10,12 +10,12 @@ import pytest
 import trio
 
 from chunkserver.packs import packing
-from dfs.chunk.recipes import Recipe
 from dfs.client import classes
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
+from dfs.rules.chunk.recipes import Recipe
 from master.state import queries
 from master.tables import SETTINGS
 from tests.simulation.cluster import CHUNKS

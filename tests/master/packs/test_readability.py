@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dfs.admin.findings import Health, State
+from dfs.admin.health.findings import Health, State
 from dfs.client import classes, snapshots
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES

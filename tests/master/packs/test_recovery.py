@@ -19,17 +19,19 @@ from dfs.messages.classes import NEVER
 from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from dfs.messages.recovery import RecoveryStatus
-from dfs.rpc.codec import Message
-from dfs.upgrade.levels import FLOOR
+from dfs.net.rpc.codec import Message
+from dfs.rules.levels import FLOOR
 from master.backup import actions, refounding
 from master.packs import upkeep
 from master.packs.adoption import Adoptions
 from master.packs.jobs import Jobs
 from master.packs.packer import Packer
 from master.packs.search import PackSearch
-from master.state import deferred_sizes, leftovers, queries, recovery, storage_classes
+from master.state import queries, recovery
+from master.state.files import deferred_sizes
 from master.state.level import level_of
-from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
+from master.state.packs import leftovers, storage_classes
+from master.state.packs.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.upgrade import Upgrade
 from tests.conftest import EVEN_BUGS
 from tests.simulation.cluster import PORT, Knobs, SimCluster

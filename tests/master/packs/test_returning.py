@@ -17,14 +17,15 @@ from dfs.messages.classes import AUTO_IDLE_S, NEVER, DefineClass, Returns
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, Rename
 from dfs.messages.usage import TierUse
-from dfs.namespace import extents
-from dfs.namespace.queries import find_inode
-from fuse.own_keys import OwnKeys
-from master.packs._tiering.learning import LEEWAY
-from master.state import _tiering_records as records
-from master.state import inode_classes, queries, storage_classes
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.queries import find_inode
+from fuse.handlers.own_keys import OwnKeys
+from master.packs.tiering.learning import LEEWAY
+from master.state import queries
 from master.state.commands import KeepLost
-from master.state.idleness import DAY_S
+from master.state.packs import inode_classes, storage_classes
+from master.state.packs import tiering_records as records
+from master.state.packs.idleness import DAY_S
 from master.tables import SETTINGS
 from tests.simulation.cluster import CHUNKS
 from tests.support.scenarios import read_file

@@ -11,20 +11,20 @@ import pytest
 from dfs.messages.classes import NEVER, UNLIMITED, Returns, StorageClass
 from dfs.messages.common import ROOT, Done, Refused
 from dfs.messages.operations import SetClass
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import key
-from dfs.upgrade.levels import TWO_WAY_TIERS
+from dfs.rules.levels import TWO_WAY_TIERS
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import key
 from master.check.state import check_state
-from master.packs._tiering import learning, returning
-from master.packs._tiering.heat import after_use
-from master.packs._tiering.returning import Candidate, Round
+from master.packs.tiering import learning, returning
+from master.packs.tiering.heat import after_use
+from master.packs.tiering.returning import Candidate, Round
 from master.scanning.findings import Found
-from master.state import _tiering_records as records
-from master.state._tiering_records import Demand, Heat, PutUses, ReturnFile
 from master.state.commands import RaiseLevel
-from master.state.idleness import DAY_S, NS
-from master.state.pack_commands import PassOnIdle, PutClass
-from master.state.storage_classes import CLASSES
+from master.state.packs import tiering_records as records
+from master.state.packs.idleness import DAY_S, NS
+from master.state.packs.pack_commands import PassOnIdle, PutClass
+from master.state.packs.storage_classes import CLASSES
+from master.state.packs.tiering_records import Demand, Heat, PutUses, ReturnFile
 from master.tables import INODES, SETTINGS
 from tests.master.state.machine_driver import Driver
 

@@ -19,7 +19,7 @@ import xxhash
 
 from dfs.config import Master, Raft, Rpc
 from dfs.errors import Failure
-from dfs.rpc import Endpoint, Identity, serve
+from dfs.net.rpc import Endpoint, Identity, serve
 from master.raft import RaftNode, formats
 from master.raft.core import Core
 from master.raft.formats import LogEntry, Message

@@ -10,9 +10,9 @@ from typing import Any
 
 import msgpack
 
-from dfs.namespace.tables import Tables
-from dfs.rpc import codec
-from dfs.rpc.codec import Message
+from dfs.net.rpc import codec
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace.tables import Tables
 from master.state.commands import CommandBatch
 from master.tables import ANSWERS, COUNTERS, SETTINGS
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.rpc import Request
+from dfs.net.rpc import Request
 from master.raft import RaftNode, formats
 from master.store import JOURNAL
 from tests.conftest import ExpectedLogs

@@ -17,7 +17,7 @@ from pysyncobj.serializer import Serializer
 from dfs.config import Raft
 from dfs.errors import Failure
 from dfs.messages.cluster import SnapshotPiece
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 from dfs.runtime.disk import File
 from master.raft import RaftNode
 from master.raft.core import Core

@@ -10,7 +10,7 @@ import trio
 
 from dfs.config import Master
 from dfs.errors import Failure
-from dfs.rpc import serve
+from dfs.net.rpc import serve
 from master.raft.reachability import own_address
 from tests.conftest import ExpectedLogs
 from tests.master.raft.cluster import Cluster, address_of, name_of

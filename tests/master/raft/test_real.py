@@ -11,7 +11,7 @@ import trio
 from dfs.config import Master, Raft, Rpc
 from dfs.errors import Failure
 from dfs.local.state import HOST
-from dfs.rpc import Endpoint, Identity, serve
+from dfs.net.rpc import Endpoint, Identity, serve
 from dfs.runtime.current import activate
 from dfs.runtime.real import RealEnv
 from master.raft import RaftNode

@@ -8,19 +8,20 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
-from dfs.namespace.records import Extent, Inode, decode_entry, key, key_number, range_of
-from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace.records import Extent, Inode, decode_entry, key, key_number, range_of
+from dfs.rules.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from master.check.past import starting_with
-from master.state import commands, past, queries, snapshots, trash
-from master.state.past import AsOf, Old
+from master.state import commands, queries, snapshots, trash
 from master.state.records import Chunk
+from master.state.snapshots import past
+from master.state.snapshots.past import AsOf, Old
 from master.tables import CHUNKS
 from tests.master.state.machine_driver import SESSION, Driver
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dfs.messages.checking import Severity
-from dfs.namespace.tables import Tables
+from dfs.rules.namespace.tables import Tables
 from master.check.state import check_state
 from master.scanning.findings import Found, severity_of
-from master.state.chunkmap import ERASED_TAIL
+from master.state.chunks.chunkmap import ERASED_TAIL
 from master.state.records import VERSIONS_KEY
 from master.tables import SETTINGS
 

@@ -18,8 +18,8 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
-from dfs.namespace import queries as namespace
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import queries as namespace
 from master.state import StateMachine, queries
 from master.state.commands import ApplyOperations, BeginSession, CommandBatch, ReapOrphans
 from tests.master.state.memory_tables import MemoryTables

@@ -8,7 +8,6 @@ import stat
 
 import pytest
 
-from dfs.chunk.checksums import checksum
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Refused
@@ -22,9 +21,10 @@ from dfs.messages.operations import (
     SetAttributes,
     SetContents,
 )
-from dfs.namespace.extents import DROPS_AT_ONCE, INDEX_END
-from dfs.namespace.records import key
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace.extents import DROPS_AT_ONCE, INDEX_END
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import Tables
 from master import tables as names
 from master.chunks.missing_replicas import Lacks, MissingReplicas
 from master.state import queries

@@ -7,11 +7,12 @@ import pytest
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.common import ROOT, Done
 from dfs.messages.operations import CommitWrite
-from dfs.namespace.records import Extent, key2
-from dfs.namespace.tables import EXTENTS
-from master.state import deferred_sizes, recovery
+from dfs.rules.namespace.records import Extent, key2
+from dfs.rules.namespace.tables import EXTENTS
+from master.state import recovery
 from master.state.commands import CloseEnd, RaiseLevel
-from master.state.deferred_sizes import LEVEL
+from master.state.files import deferred_sizes
+from master.state.files.deferred_sizes import LEVEL
 from master.state.recovery import Recovering
 from tests.master.state.machine_driver import Driver
 

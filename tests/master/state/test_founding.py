@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap
-from dfs.upgrade.levels import SPEED
+from dfs.rules.levels import SPEED
 from master.state import founding, sessions
 from master.state.commands import RaiseLevel
 from master.state.transaction import Transaction

@@ -11,13 +11,13 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT, Done
 from dfs.messages.metadata import ClassSet, Numbered
 from dfs.messages.operations import CloneChunks, MakeLink, Rename, ReplaceChunk, SetClass
-from dfs.namespace.records import Inode, decode_blob, key, key2, new_inode
-from dfs.upgrade.levels import AT_REST
+from dfs.rules.levels import AT_REST
+from dfs.rules.namespace.records import Inode, decode_blob, key, key2, new_inode
 from master.leases.dry_run import dry_run
 from master.state import queries, trash
 from master.state.commands import ApplyOperations, RaiseLevel, RestoreName
-from master.state.inode_classes import CHUNKS_AT_ONCE
-from master.state.pack_commands import PutClass
+from master.state.packs.inode_classes import CHUNKS_AT_ONCE
+from master.state.packs.pack_commands import PutClass
 from master.tables import ANSWERS, CHUNKS
 from tests.master.state.machine_driver import ALICE, BOB, SESSION, Driver
 

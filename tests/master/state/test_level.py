@@ -6,7 +6,7 @@ import pytest
 
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.levels import HIGHEST
 from master import tables as names
 from master.state.commands import RaiseLevel
 from master.state.level import level_at_least, level_of

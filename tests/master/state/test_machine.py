@@ -33,8 +33,8 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace.records import key
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace.records import key
 from master import tables as names
 from master.state import StateMachine, queries
 from master.state.commands import (

@@ -15,13 +15,15 @@ from dfs.messages.operations import (
     SetQuota,
     SetXattr,
 )
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import key
-from dfs.namespace.tables import DENTRIES, INODES
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.tables import DENTRIES, INODES
 from master.check.past import starting_with
-from master.state import past, queries, quota_use, snapshots, trash
+from master.state import queries, snapshots, trash
 from master.state.commands import ApplyOperations, RestoreName, TakeNumbers
-from master.state.past import AsOf
+from master.state.quotas import quota_use
+from master.state.snapshots import past
+from master.state.snapshots.past import AsOf
 from tests.master.state import invariants
 from tests.master.state.history_model import History, Snapshotting
 from tests.master.state.machine_driver import SESSION

@@ -11,7 +11,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Done, Refused
 from dfs.messages.metadata import DirectoryEntry
 from dfs.messages.operations import Create, Rename, RenameFlags
-from dfs.namespace import queries as namespace
+from dfs.rules.namespace import queries as namespace
 from master.state import StateMachine, queries
 from master.state.commands import SetServer
 from tests.master.state.machine_driver import Driver, error_name

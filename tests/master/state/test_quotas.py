@@ -18,12 +18,12 @@ from dfs.messages.operations import (
     SetQuota,
     TakeRoom,
 )
-from dfs.namespace.records import FIRST_COOKIE, key
+from dfs.rules.namespace.records import FIRST_COOKIE, key
 from master.check.state import check_state
 from master.scanning.findings import Found, Kind
-from master.state import quota_use
 from master.state.commands import ApplyOperations, EndSession, TakeNumbers
-from master.state.quota_use import Quota
+from master.state.quotas import quota_use
+from master.state.quotas.quota_use import Quota
 from tests.master.state.machine_driver import SESSION, Driver
 
 ALL_COOKIES = 2**62

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from dfs.errors import Code
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done, Refused
-from dfs.namespace import queries as namespace
-from dfs.namespace.records import decode_entry, encode_blob, key, key2
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
+from dfs.rules.namespace import queries as namespace
+from dfs.rules.namespace.records import decode_entry, encode_blob, key, key2
 from master import tables as names
 from master.state.commands import (
     AdjustCounts,

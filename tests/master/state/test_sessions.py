@@ -7,7 +7,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Done, Refused
 from dfs.messages.metadata import Numbered, Submitted
 from dfs.messages.operations import AllocateChunks, Create, DropReplicas, Rename, Unlink
-from dfs.rpc.codec import encode
+from dfs.net.rpc.codec import encode
 from master import tables as names
 from master.state import queries
 from master.state.commands import ApplyOperations, BeginSession, EndSession

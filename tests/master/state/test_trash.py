@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials, Done, Refused
 from dfs.messages.operations import (
@@ -24,9 +23,10 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.trash import How
-from dfs.namespace import extents
-from dfs.namespace.records import key
-from dfs.upgrade.levels import IDENTITY, READ_ONLY_TRASH
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import IDENTITY, READ_ONLY_TRASH
+from dfs.rules.namespace import extents
+from dfs.rules.namespace.records import key
 from master.state import queries, trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
 from master.state.trash import DAY_NS, LEVEL

@@ -9,19 +9,20 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import checksum
 from dfs.layout import CHUNK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import Phase, RestorePage, RestoreStep, Why
-from dfs.namespace import acls
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import range_of
-from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS
-from dfs.upgrade.levels import HIGHEST
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.levels import HIGHEST
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.records import range_of
+from dfs.rules.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS
 from master.history.restore_steps import StepWork, entries, inode_at
-from master.state import quota_use, trash
+from master.state import trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
+from master.state.quotas import quota_use
 from master.state.trash import records
 from tests.master.state.machine_driver import Driver
 

@@ -11,14 +11,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from chunkserver.disk.format import DATA_OFFSET
-from dfs.admin import _disk_usage
-from dfs.chunk.bodies import LABEL_BYTES, Index, read_label
-from dfs.chunk.handles import is_of_pack
+from dfs.admin import disk_usage
 from dfs.client import Client, snapshots
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
-from dfs.messages._disk_usage import DiskUsage
+from dfs.messages.disk_usage import DiskUsage
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import Body
+from dfs.rules.chunk.bodies import LABEL_BYTES, Index, read_label
+from dfs.rules.chunk.handles import is_of_pack
 from tests.simulation.cluster import SimCluster
 from tests.simulation.world.inode import PAGE_BYTES, Inode
 
@@ -26,13 +26,13 @@ from tests.simulation.world.inode import PAGE_BYTES, Inode
 async def counted(client: Client) -> DiskUsage:
     """Return a new count of the leader."""
     await client.commit()
-    found = (await _disk_usage.fresh(client, 1 << 62, lambda _: None)).disks
+    found = (await disk_usage.fresh(client, 1 << 62, lambda _: None)).disks
     assert found is not None
     return found
 
 
 def parts_of(usage: DiskUsage) -> dict[str, int]:
-    return _disk_usage.as_json(usage, 0)["parts"]
+    return disk_usage.as_json(usage, 0)["parts"]
 
 
 def kinds_of(usage: DiskUsage) -> dict[str, int]:

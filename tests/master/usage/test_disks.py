@@ -10,24 +10,24 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from chunkserver import _disk_files
+from chunkserver.control import disk_files
 from chunkserver.disk.datadir import DataDir
-from dfs.admin import _disk_usage, usage
+from dfs.admin import disk_usage, usage
 from dfs.client import snapshots
 from dfs.layout import BLOCK_BYTES
-from dfs.messages._disk_usage import FileSystemUse
 from dfs.messages.chunks import Clearing
 from dfs.messages.classes import NEVER
 from dfs.messages.common import ROOT
+from dfs.messages.disk_usage import FileSystemUse
 from dfs.messages.operations import Keep, Unlink
 from dfs.messages.trash import EmptyTrash
 from dfs.messages.usage import GetUsage, UsageProgress
 from master.state.commands import KeepLost
 from master.state.snapshots import deleting
 from master.usage import service as usage_service
-from master.usage._disks import claims, service
-from master.usage._disks import packs as pack_weights
-from master.usage._disks.counting import Count
+from master.usage.disks import claims, service
+from master.usage.disks import packs as pack_weights
+from master.usage.disks.counting import Count
 from tests.master.usage.disks import checked, counted, kinds_of, parts_of
 from tests.simulation.cluster import CHUNKS
 from tests.support import sim_bucket
@@ -120,7 +120,7 @@ def test_open_removed_files_and_replicas_in_their_grace_are_waiting_work(tmp_pat
         await p.world.clock.sleep(2)
         kinds = kinds_of(await checked(p.cluster, p.client, unlinked=[inode]))
         assert kinds["unlinked"] == COPIES * 2 * BLOCK
-        assert kinds["deletions"] == COPIES * (3 * BLOCK + _disk_files.HEAD_BYTES)
+        assert kinds["deletions"] == COPIES * (3 * BLOCK + disk_files.HEAD_BYTES)
         assert kinds["files"] == 0
         await file.close()
 
@@ -215,7 +215,7 @@ def test_packs_in_a_bucket_are_divided_apart_from_the_disks(tmp_path) -> None:
         assert outside.requests == requests, "a pack with one claimant is not read"
 
         async def in_bucket() -> dict[str, int]:
-            found = _disk_usage.as_json(await counted(p.client), 0)
+            found = disk_usage.as_json(await counted(p.client), 0)
             objects = (data for name, data in outside.objects.items() if name != marker)
             assert sum(found["parts_in_buckets"].values()) == sum(map(len, objects))
             assert found["parts"]["live"] == 0
@@ -261,7 +261,7 @@ def test_quarantine_and_other_files_and_the_whole_disk_add_up(
     tmp_path, monkeypatch, expected_logs
 ) -> None:
     expected_logs("set aside")
-    monkeypatch.setattr(_disk_files, "PAGE_FILES", 2)
+    monkeypatch.setattr(disk_files, "PAGE_FILES", 2)
 
     async def scenario(p: Packs) -> None:
         await p.write(b"sparse", b"", sync=True)
@@ -279,7 +279,7 @@ def test_quarantine_and_other_files_and_the_whole_disk_add_up(
         usage = await counted(p.client)
         assert kinds_of(usage)["quarantine"] == BLOCK + 4096  # with its note
         assert kinds_of(usage)["other_files"] == before["other_files"] + 2 * BLOCK
-        found = _disk_usage.as_json(usage, 0)
+        found = disk_usage.as_json(usage, 0)
         assert found["total_bytes"] == sum(media.capacity_bytes for media in every)
         assert found["other_bytes"] == 3 * BLOCK
         assert found["reserve_bytes"] + found["free_bytes"] == sum(m.free_bytes() for m in every)
@@ -331,7 +331,7 @@ def test_beyond_the_limit_of_memory_a_partly_used_chunk_counts_as_used(
 
 
 def test_a_slow_count_shows_its_age_and_is_not_repeated_at_once(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(_disk_usage, "WAIT_S", 1.0)
+    monkeypatch.setattr(disk_usage, "WAIT_S", 1.0)
     monkeypatch.setattr(service, "LONG_S", 1.0)
     run = Count.run
 
@@ -342,14 +342,14 @@ def test_a_slow_count_shows_its_age_and_is_not_repeated_at_once(tmp_path, monkey
             return found
 
         monkeypatch.setattr(Count, "run", slow_run)
-        early = await _disk_usage.fresh(p.client, p.client.now_ns(), lambda _: None)
+        early = await disk_usage.fresh(p.client, p.client.now_ns(), lambda _: None)
         assert early.disks is None
-        assert "are being counted" in _disk_usage.why_none(early)
+        assert "are being counted" in disk_usage.why_none(early)
         await p.write(b"meanwhile", content(1, BLOCK), sync=True)
         await p.world.clock.sleep(3)
-        later = await _disk_usage.fresh(p.client, p.client.now_ns(), lambda _: None)
+        later = await disk_usage.fresh(p.client, p.client.now_ns(), lambda _: None)
         assert (later.counted_disk_files, parts_of(later.disks)["live"]) == (None, 0)
-        assert _disk_usage.age_s(later.disks, later.samples[-1].at_ns) > 4
+        assert disk_usage.age_s(later.disks, later.samples[-1].at_ns) > 4
 
     simulate(tmp_path, 3, scenario)
 
@@ -364,7 +364,7 @@ def test_older_clients_start_no_count_and_older_leaders_are_understood(tmp_path)
         )
         found = msgspec.msgpack.decode(of_old_leader, type=UsageProgress)
         assert found.disks is None
-        assert "older than dfs 0.20.0" in _disk_usage.why_none(found)
+        assert "older than dfs 0.20.0" in disk_usage.why_none(found)
 
     simulate(tmp_path, 3, scenario)
 
@@ -378,7 +378,7 @@ def test_shards_add_up_and_a_file_system_of_several_counts_once(tmp_path) -> Non
         def sum_on(name: str, total_bytes: int) -> dict:
             file_system = FileSystemUse(name, total_bytes, free_bytes, 0, held_bytes)
             one = msgspec.structs.replace(usage, file_systems=(file_system,))
-            return _disk_usage.as_json(_disk_usage.summed({0: one, 1: one, 2: None}), 0)
+            return disk_usage.as_json(disk_usage.summed({0: one, 1: one, 2: None}), 0)
 
         assert sum_on("", 2 * free_bytes)["total_bytes"] == 4 * free_bytes
         assert sum_on("shared", 2 * free_bytes)["other_bytes"] == free_bytes - 2 * held_bytes

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from chunkserver.disk.format import DATA_OFFSET
-from dfs.admin import mirror_health
+from dfs.admin.health import mirror_health
 from dfs.errors import Failure
 from dfs.messages.trash import Eviction
 from dfs.mirror.serving import Serving

@@ -21,9 +21,9 @@ from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Depth, EndMirror, PauseMirror, Promote, Verify
 from dfs.mirror import process, pulling, reading, serving
-from dfs.namespace import site_rows
-from dfs.namespace.records import Extent, Inode, encode_entry, key, key2
-from dfs.namespace.tables import EXTENTS, INODES
+from dfs.rules.namespace import site_rows
+from dfs.rules.namespace.records import Extent, Inode, encode_entry, key, key2
+from dfs.rules.namespace.tables import EXTENTS, INODES
 from master.backup import dumps
 from master.history import trash_limits
 from master.history.snapshots import retention

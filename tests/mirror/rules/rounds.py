@@ -21,8 +21,8 @@ from dfs.mirror.serving import Serving
 from master.leases.leases import Leases
 from master.mirror import follower, roles
 from master.mirror import reading as marks
-from master.state import quota_use
 from master.state.mirror import landing, records, staging
+from master.state.quotas import quota_use
 from tests.mirror.rules.common import (
     DATA,
     codes,

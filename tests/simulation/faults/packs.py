@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from dfs.chunk.handles import is_of_pack
-from master.state import packs
+from dfs.rules.chunk.handles import is_of_pack
+from master.state.packs import pack_rows
 from tests.simulation.arena import Arena
 from tests.simulation.faults.disks import DISKS, fill, noticed, places, replace_disk
 from tests.simulation.faults.kinds import isolate, kind, last, must, until_alive
@@ -121,8 +121,8 @@ async def rot_all_spare_pieces(arena: Arena, chance: random.Random) -> None:
     """Bits flip in m pieces of each coded pack, and in all copies but one of the others."""
     async with arena.harming():
         tables, harmed = arena.cluster.leading().tables, dict[str, None]()
-        for body in (packs.find(tables, number).body for number, _ in packs.after(tables)):
-            holders = zip(body.handles, packs.servers_of(tables, body), strict=True)
+        for body in (pack_rows.find(tables, number).body for number, _ in pack_rows.after(tables)):
+            holders = zip(body.handles, pack_rows.servers_of(tables, body), strict=True)
             parts = [(f"chunkserver-{s}", handle) for handle, servers in holders for s in servers]
             for name, handle in chance.sample(parts, max(0, len(parts) - body.k)):
                 media, harmed[name] = arena.world.disk(name), None

@@ -15,11 +15,11 @@ from typing import Any
 import pyfuse3
 
 from fuse import calls
-from fuse._coherence.ranges import Range
-from fuse._coherence.write_calls import UNKNOWN
+from fuse.coherence.ranges import Range
+from fuse.coherence.write_calls import UNKNOWN
 from fuse.errors import handler
-from fuse.operations import Operations
-from fuse.xattrs import CAPABILITY
+from fuse.handlers.operations import Operations
+from fuse.handlers.xattrs import CAPABILITY
 from tests.simulation.kernel.threads import Scheduler, current
 from tests.simulation.taps import Taps
 from tests.support.fuse_handlers import Fields, context

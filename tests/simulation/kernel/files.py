@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 
 from pyfuse3 import FileInfo, FUSEError
 
-from fuse._coherence.ranges import PAGE
+from fuse.coherence.ranges import PAGE
 from tests.simulation.kernel.inodes import Inode
 from tests.simulation.kernel.pages import Page, pages_for
 from tests.simulation.kernel.threads import DELICATE

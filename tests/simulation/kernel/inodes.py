@@ -38,7 +38,7 @@ class Traits:
     # Before and after zeroing the last page's rest, for attributes that have changed the size.
     stall_at_new_size_s: float = 0.0
     stall_after_answer_s: float = 0.0  # to a truncation, link or creation, before it is applied
-    is_within_reach: bool = True  # the mount can open its files: `fuse._coherence.inodes`
+    is_within_reach: bool = True  # the mount can open its files: `fuse.coherence.inodes`
     shows_pids: bool = True  # the programs are in the mount's pid namespace
 
 

@@ -17,7 +17,8 @@ from pyfuse3 import FUSEError
 
 from dfs.client import Client, open_client
 from dfs.config import Mount
-from fuse._coherence.notices import (
+from fuse.coherence.kernel_cache import KernelCache
+from fuse.coherence.notices import (
     APPLIED_AFTER_S,
     BARRIER_NAME,
     Barrier,
@@ -28,10 +29,9 @@ from fuse._coherence.notices import (
     RaiseSize,
     WriteBack,
 )
-from fuse._coherence.ranges import PAGE
-from fuse._coherence.threads import ASKS_MAX
-from fuse.kernel_cache import KernelCache
-from fuse.operations import Operations
+from fuse.coherence.ranges import PAGE
+from fuse.coherence.threads import ASKS_MAX
+from fuse.handlers.operations import Operations
 from tests.simulation.cluster import SimCluster
 from tests.simulation.kernel.connection import Connection, LastRequest
 from tests.simulation.kernel.files import File
@@ -97,7 +97,7 @@ class Kernel:
     def _known(self, number: int) -> Inode | None:
         return next((inode for inode in self._inodes.values() if inode.number == number), None)
 
-    # -- `fuse.invalidation.Kernel`
+    # -- `fuse.coherence.invalidation.Kernel`
 
     def invalidate_inode(self, inode: int, attr_only: bool) -> None:
         assert attr_only, "dropping pages may block"
@@ -110,7 +110,7 @@ class Kernel:
 
     expire_entry = invalidate_entry
 
-    # -- `fuse._coherence.notices.Sender`, like `fuse._coherence.threads`
+    # -- `fuse.coherence.notices.Sender`, like `fuse.coherence.threads`
 
     def start(self, notice: Notice, on_end: Callable[[End], None]) -> Callable[[], bool]:
         async def send() -> None:

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 
 from dfs.client import client
 from dfs.client.chunks.locations import ChunkLocations
-from fuse import handles
-from fuse._coherence.files import CachedFile, CachedFiles
-from fuse._coherence.page_cache import PageCache
-from fuse._coherence.pages import Pages
-from fuse._coherence.write_calls import WriteCalls
-from fuse.sizes import Sizes
-from master.leases._queued_requests import QueuedRequests
-from master.leases._queues import LeaseQueues, Place
+from fuse.coherence.files import CachedFile, CachedFiles
+from fuse.coherence.page_cache import PageCache
+from fuse.coherence.pages import Pages
+from fuse.coherence.sizes import Sizes
+from fuse.coherence.write_calls import WriteCalls
+from fuse.handlers import handles
+from master.leases.queued_requests import QueuedRequests
+from master.leases.queues import LeaseQueues, Place
 from tests.coherence.checker import Kind
 from tests.simulation.kernel.run import Plan
 from tests.simulation.mutants import idle_ownership

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from pyfuse3 import FUSEError
 
-from fuse._coherence.ranges import PAGE
+from fuse.coherence.ranges import PAGE
 from tests.simulation.kernel.threads import Lock, WaitQueue
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from pyfuse3 import FUSEError
 
 from dfs.runtime import Clock
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.ranges import PAGE, overlap
+from fuse.coherence.ranges import PAGE, overlap
 from tests.coherence.history import NEVER, Act, Call, History, Way
 from tests.simulation.kernel.files import File
 from tests.simulation.kernel.kernel import Kernel

@@ -13,11 +13,11 @@ from pathlib import Path
 import trio
 
 from dfs.client.file.write_back import WriteBack
-from dfs.client.rows._idle_ownership import IDLE_S
+from dfs.client.rows.idle_ownership import IDLE_S
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime import Env
-from fuse._coherence.ranges import PAGE
+from fuse.coherence.ranges import PAGE
 from tests.coherence.history import CHANGES, Act, History, Stop
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.kernel import programs

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import trio
 
-from fuse._coherence.ranges import PAGE
+from fuse.coherence.ranges import PAGE
 from tests.simulation.kernel.connection import LastRequest
 from tests.simulation.kernel.inodes import Traits
 from tests.simulation.kernel.kernel import mounted

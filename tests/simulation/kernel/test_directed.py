@@ -7,8 +7,8 @@ import os
 import pytest
 import trio
 
-from fuse._coherence.ranges import PAGE
-from fuse.sizes import Sizes
+from fuse.coherence.ranges import PAGE
+from fuse.coherence.sizes import Sizes
 from tests.simulation.kernel.inodes import Traits
 from tests.simulation.kernel.stories import (
     CALM,

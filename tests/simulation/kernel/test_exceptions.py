@@ -15,9 +15,9 @@ import pytest
 import trio
 from pyfuse3 import FUSEError
 
-from fuse._coherence import write_calls
-from fuse._coherence.files import STUCK_S
-from fuse._coherence.ranges import PAGE
+from fuse.coherence import write_calls
+from fuse.coherence.files import STUCK_S
+from fuse.coherence.ranges import PAGE
 from tests.leases.sharing import Programs
 from tests.simulation.kernel.inodes import Traits
 from tests.simulation.kernel.stories import (

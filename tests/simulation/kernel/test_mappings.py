@@ -9,10 +9,10 @@ from functools import partial
 import pytest
 import trio
 
-from dfs.client.rows._idle_ownership import IDLE_S
-from fuse._coherence.mappings import CLEAN_TURNS
-from fuse._coherence.ranges import PAGE
-from fuse._coherence.write_backs import merged
+from dfs.client.rows.idle_ownership import IDLE_S
+from fuse.coherence.mappings import CLEAN_TURNS
+from fuse.coherence.ranges import PAGE
+from fuse.coherence.write_backs import merged
 from tests.simulation.kernel.inodes import Traits
 from tests.simulation.kernel.stories import CALM, DATA, NAME, in_thread, play
 

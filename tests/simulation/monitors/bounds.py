@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from chunkserver.chain import Window
 from chunkserver.disk.store import Store
-from dfs.rpc.calls import Calls
+from chunkserver.writes.chain import Window
+from dfs.net.rpc.calls import Calls
 from master.raft import RaftNode
 from master.raft.proposals import Proposals
 from tests.simulation.stage import Stage

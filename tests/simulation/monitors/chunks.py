@@ -18,8 +18,7 @@ from chunkserver.data_path import DataPath
 from chunkserver.disk import format as layout
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
-from dfs.chunk.handles import is_of_pack
-from dfs.client.chunks import _small_copies
+from dfs.client.chunks import small_copies
 from dfs.client.chunks.fan_out import FanOut
 from dfs.client.chunks.write_batches import WriteBatches
 from dfs.messages.chunks import (
@@ -31,8 +30,9 @@ from dfs.messages.chunks import (
     WriteChunk,
 )
 from dfs.messages.metadata import ChunkLocation
-from dfs.namespace.tables import Tables
-from dfs.rpc import Reply, Request
+from dfs.net.rpc import Reply, Request
+from dfs.rules.chunk.handles import is_of_pack
+from dfs.rules.namespace.tables import Tables
 from dfs.runtime.current import current_env
 from master.packs.jobs import Job, Jobs
 from master.state import queries
@@ -86,7 +86,7 @@ class ChunkMonitor:
         taps.around(DataPath, "_write", self._write)
         taps.around(WriteBatches, "_send", self._batch)
         taps.around(FanOut, "_send", self._fan_out)
-        taps.replace(_small_copies, "fan_out", partial(self._copy, _small_copies.fan_out))
+        taps.replace(small_copies, "fan_out", partial(self._copy, small_copies.fan_out))
         taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
         taps.around(DataPath, "_sync", self._sync)

@@ -23,7 +23,9 @@ from chunkserver.resync.member import ResyncMember
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import EndSettling, ReplicaState
 from dfs.runtime.current import current_env
-from master.state import packing, queries, replicas
+from master.state import queries
+from master.state.chunks import replicas
+from master.state.packs import packing
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media

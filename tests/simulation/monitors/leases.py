@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 
-from chunkserver.fence import Fence
+from chunkserver.writes.fence import Fence
 from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
-from dfs.rpc import Connection
+from dfs.net.rpc import Connection
 from master.chunks.servers import Chunkservers
 from master.leases.gate import Gate, Sender, _Change
 from tests.simulation.stage import Stage

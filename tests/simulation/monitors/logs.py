@@ -23,8 +23,8 @@ ERRORS = (
     "chunkserver.disk.monitor",  # a disk hangs
     "chunkserver.disk.quarantine",
     "chunkserver.disk.replica",
-    "chunkserver.epochs",
-    "chunkserver.leader",  # it cannot be reached where it registers
+    "chunkserver.control.epochs",
+    "chunkserver.control.leader",  # it cannot be reached where it registers
     "chunkserver.packs.access",
     "chunkserver.scrub.walk",
     "chunkserver.disk.store",
@@ -50,8 +50,8 @@ ERRORS = (
 WARNINGS = (
     *ERRORS,
     "chunkserver.resync.copy",
-    "chunkserver.listing",
-    "chunkserver.masters",
+    "chunkserver.control.listing",
+    "chunkserver.control.masters",
     "chunkserver.data_path",
     "chunkserver.resync.source",
     "dfs.client.chunks.copy_on_write",
@@ -59,9 +59,9 @@ WARNINGS = (
     "dfs.client.chunks.writer",
     "dfs.client.disk_cache.updater",
     "dfs.mirror.process",
-    "dfs.rpc.server",
+    "dfs.net.rpc.server",
     "master.access.space",
-    "master.backup._directory",
+    "master.backup.directory",
     "master.chunks.reachability",
     "master.chunks.servers",
     "master.clients.reaper",

@@ -17,7 +17,7 @@ from master.chunks.repair import Job, Repair
 from master.chunks.repair_plan import Remove, RepairClass
 from master.chunks.servers import Chunkservers
 from master.packs.rebuilding import Rebuilding
-from master.state import packs
+from master.state.packs import pack_rows
 from master.state.records import Chunk
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
@@ -63,11 +63,11 @@ class MachineMonitor:
         return original(repair, job, chunk)
 
     def _rebuild(
-        self, original: Callable[..., Any], owner: Rebuilding, pack: packs.Pack, *more: Any
+        self, original: Callable[..., Any], owner: Rebuilding, pack: pack_rows.Pack, *more: Any
     ) -> Any:
         if step := original(owner, pack, *more):
             _, piece, targets = step
-            holders = enumerate(packs.servers_of(owner._tables, pack.body))
+            holders = enumerate(pack_rows.servers_of(owner._tables, pack.body))
             others = [server for at, servers in holders if at != piece for server in servers]
             if self._machines(targets) & self._machines(others):
                 text = f"a piece of pack {pack.number:x} may go to {targets}, beside {others}"

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from dfs.chunk import bitmaps
 from dfs.client.chunks import overlays
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import ReplaceChunk
+from dfs.rules.chunk import bitmaps
 from tests.simulation.monitors.snapshots import SnapshotMonitor
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media

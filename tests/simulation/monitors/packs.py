@@ -22,15 +22,17 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from chunkserver.disk import format as layout
-from dfs.chunk import bodies, item_sets, segments
-from dfs.chunk.checksums import checksum
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.packs import Body, PackedChunk, Place
-from dfs.namespace.queries import find_inode
-from dfs.namespace.tables import Tables
+from dfs.rules.chunk import bodies, item_sets, segments
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace.queries import find_inode
+from dfs.rules.namespace.tables import Tables
 from master.packs.jobs import Job, Jobs
-from master.state import deferred_sizes, packing, packs, queries, snapshots, storage_classes
-from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody, ReplacePiece
+from master.state import queries, snapshots
+from master.state.files import deferred_sizes
+from master.state.packs import pack_rows, packing, storage_classes
+from master.state.packs.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody, ReplacePiece
 from master.state.records import Chunk
 from master.state.transaction import Transaction
 from tests.simulation.monitors.snapshots import WATCHED_BYTES, SnapshotMonitor
@@ -51,7 +53,7 @@ class PackMonitor(SnapshotMonitor):
         taps.around(Jobs, "commit", self._commit)
         taps.around(Jobs, "propose", self._propose)
         taps.replace(packing, "take_recipe", partial(self._take_recipe, packing.take_recipe))
-        taps.replace(packs, "put", partial(self._put, packs.put))
+        taps.replace(pack_rows, "put", partial(self._put, pack_rows.put))
         for harm in ("wipe", "flip_bit", "spoil", "fail"):
             taps.around(Media, harm, self._harm)
 
@@ -67,13 +69,13 @@ class PackMonitor(SnapshotMonitor):
         tables = jobs._tables
         if isinstance(command, CommitPacked) and command.chunks:
             for new in command.bodies:
-                if packs.find(tables, new.place.body.pack) is None:
+                if pack_rows.find(tables, new.place.body.pack) is None:
                     data = self._check_body(new.place)
                     self._check_secret(tables, command.storage_class, new.place.body, data)
         elif isinstance(command, ReplaceBody):
             self._check_body(command.new.place)
         elif isinstance(command, ReplacePiece):
-            pack = packs.find(tables, command.pack)
+            pack = pack_rows.find(tables, command.pack)
             if pack is not None and command.old in pack.body.handles:
                 piece = pack.body.handles.index(command.old)
                 self._part(pack.body, piece, command.server, command.handle)
@@ -140,8 +142,8 @@ class PackMonitor(SnapshotMonitor):
         new = [one.place.body.pack for one in command.bodies]
         for number in (n for chunk in command.chunks for n, _ in chunk.uses if n not in new):
             self._stage.reach["saw.deduplicated"] += 1
-            pack = packs.find(jobs._tables, number)
-            for servers in packs.servers_of(jobs._tables, pack.body) if pack else ():
+            pack = pack_rows.find(jobs._tables, number)
+            for servers in pack_rows.servers_of(jobs._tables, pack.body) if pack else ():
                 if away := [s for s in servers if not jobs._chunkservers.connected(s)]:
                     self._stage.broken("packs.degraded", f"pack {number:x} lacks servers {away}")
 
@@ -186,20 +188,20 @@ class PackMonitor(SnapshotMonitor):
         self._stage.reach["saw.packed_overlay" if chunk.bases else "saw.packed_chunk"] += 1
         original(transaction, chunk, storage_class, packed)
         for number, _ in packed.uses:
-            self._check_items(tables, packs.find(tables, number))
+            self._check_items(tables, pack_rows.find(tables, number))
         now = queries.chunk_by_handle(tables, chunk.handle)
         is_bare = not (now.servers or now.bases or now.redundancy.lacks(0))
         if not is_bare or now.losses != losses or now.version <= packed.version:
             self._stage.broken("packs.replicas", f"{about} is packed as {now}")
 
-    def _put(self, original: Callable[..., None], tables: Tables, pack: packs.Pack) -> None:
-        before = packs.find(tables, pack.number)
+    def _put(self, original: Callable[..., None], tables: Tables, pack: pack_rows.Pack) -> None:
+        before = pack_rows.find(tables, pack.number)
         original(tables, pack)
         if before is not None and before.items != pack.items:
             self._check_items(tables, pack)
 
-    def _check_items(self, tables: Tables, pack: packs.Pack) -> None:
-        for handle, items in packs.users(tables, pack.number):
+    def _check_items(self, tables: Tables, pack: pack_rows.Pack) -> None:
+        for handle, items in pack_rows.users(tables, pack.number):
             if items & ~item_sets.decode(pack.items):
                 text = f"pack {pack.number:x} lacks an item that chunk {handle:x} uses"
                 self._stage.broken("packs.items", text)

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from dfs.upgrade.levels import Release
+from dfs.rules.levels import Release
 from master.leases.leases import Leases
 from master.leases.sessions import LiveSessions
-from master.state import credentials
+from master.state.volumes import credentials
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 

@@ -13,15 +13,15 @@ from typing import Any
 from chunkserver.data_path import DataPath
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.store import Store
-from dfs.chunk.handles import UNPACKED_GENERATION
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
-from dfs.namespace.records import Extent, Inode, key, key_number
-from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, Tables
+from dfs.rules.chunk.handles import UNPACKED_GENERATION
+from dfs.rules.namespace.records import Extent, Inode, key, key_number
+from dfs.rules.namespace.tables import CONTENTS, EXTENTS, INODES, Tables
 from master.history.snapshots.taking import Servers, Taking
 from master.state import queries, snapshots
-from master.state.past import AsOf
 from master.state.records import Chunk
+from master.state.snapshots.past import AsOf
 from tests.simulation.replica_files import data_at
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.rpc import Connection, Pool
+from dfs.net.rpc import Connection, Pool
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
 

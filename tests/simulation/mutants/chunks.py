@@ -6,13 +6,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from chunkserver import chain
 from chunkserver.data_path import DataPath
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.store import Store
 from chunkserver.resync import source as settling
 from chunkserver.resync.member import ResyncMember
+from chunkserver.writes import chain
 from dfs.messages.chunks import EndSettling
 from master.chunks import resync_plan
 from master.chunks.resync_plan import Member

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from chunkserver.resync.peers import Peers
-from dfs.config import _growing
-from master.chunks import _copysets, _sound_sets, repair_plan
+from dfs.config import growing
+from master.chunks import copysets, repair_plan, sound_sets
 from master.chunks.repair import Repair
 from master.chunks.work_queue import WorkQueue
 from master.packs.placing import Placing
@@ -21,13 +21,13 @@ JUDGED = "sound_sets_are_judged_again_only_after_a_change"
 @directed(LIMITS)
 def repair_at_a_fixed_rate(taps: Taps) -> None:
     """Repair is no faster with more disks."""
-    taps.edit(_growing.grown, "isinstance(limit, AtLeast)", "False")
+    taps.edit(growing.grown, "isinstance(limit, AtLeast)", "False")
 
 
 @directed(LIMITS)
 def exceed_configured_repair_limits(taps: Taps) -> None:
     """Limits grow although the operator has set them."""
-    taps.edit(_growing.grown, "isinstance(limit, AtLeast)", "True")
+    taps.edit(growing.grown, "isinstance(limit, AtLeast)", "True")
 
 
 @directed("a_copy_overtakes_those_whose_servers_are_busy")
@@ -39,7 +39,7 @@ def wait_behind_a_blocked_copy(taps: Taps) -> None:
 @directed(COPYSETS)
 def place_on_any_set(taps: Taps) -> None:
     """New chunks ignore copysets."""
-    taps.edit(_copysets._set_with, "_RANKS // len(candidates)", "_RANKS")
+    taps.edit(copysets._set_with, "_RANKS // len(candidates)", "_RANKS")
 
 
 @directed(COPYSETS)
@@ -99,7 +99,7 @@ def judge_all_sets_every_time(taps: Taps) -> None:
 @directed(JUDGED)
 def keep_a_set_sound_for_ever(taps: Taps) -> None:
     """A replica set stays sound although its server is lost."""
-    taps.edit(_sound_sets.SoundSets.others, "premises != self._premises", "False")
+    taps.edit(sound_sets.SoundSets.others, "premises != self._premises", "False")
 
 
 @directed("status_estimates_durability_from_live_copies_and_pieces")

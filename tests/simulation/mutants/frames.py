@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from chunkserver.packs import reader
 from chunkserver.packs.stored_ranges import _Range
-from dfs.chunk import segments
 from dfs.client.chunks import batched_reads
+from dfs.rules.chunk import segments
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
 

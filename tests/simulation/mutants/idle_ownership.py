@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs.client.locks import FileLocking
-from dfs.client.rows._idle_ownership import IdleOwnership
+from dfs.client.rows.idle_ownership import IdleOwnership
 from tests.simulation.mutants.kinds import directed
 
 LOOK = "a_look_does_not_end_a_paused_node_that_has_finished"

@@ -10,14 +10,15 @@ import msgspec
 from dfs.client.rows import local_changes
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import Create, Unlink
-from dfs.namespace import extents, renaming
-from dfs.namespace.operations import RULES
-from dfs.namespace.records import key
-from dfs.namespace.rows import Rows
+from dfs.rules.namespace import extents, renaming
+from dfs.rules.namespace.operations import RULES
+from dfs.rules.namespace.records import key
+from dfs.rules.namespace.rows import Rows
 from dfs.runtime.current import current_env
 from master.chunks import deletions
 from master.leases.sessions import LiveSessions
-from master.state import machine, references, replicas, sessions
+from master.state import machine, sessions
+from master.state.chunks import references, replicas
 from master.state.transaction import Transaction
 from master.tables import CHUNKS
 from tests.simulation.mutants.kinds import mutant

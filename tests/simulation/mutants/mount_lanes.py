@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dfs.client._lanes import granting
-from dfs.client._lanes.granting import Granter
-from dfs.client._lanes.pool import LanePool
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.file.open_file import OpenFile
 from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
+from dfs.client.lanes import granting
+from dfs.client.lanes.granting import Granter
+from dfs.client.lanes.pool import LanePool
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.leases import Leases
 from tests.simulation.mount_lanes import TwinCarrier, verified

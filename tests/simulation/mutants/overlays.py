@@ -8,14 +8,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from chunkserver import data_path
-from dfs.client.chunks import _bases, _small_copies, _whole_blocks, overlays, writer
+from dfs.client.chunks import bases, overlays, small_copies, whole_blocks, writer
 from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.first_writes import Change, FirstWrites
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.write_back import WriteBack
 from dfs.messages.chunks import WriteChunk
-from master.state import chunks, references
+from master.state.chunks import file_chunks, references
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
@@ -70,13 +70,13 @@ def take_a_block_without_a_sync(taps: Taps) -> None:
 @mutant("overlays", HOLD, seeds=2)
 def commit_no_taken_blocks(taps: Taps) -> None:
     """The masters never learn that a borrowed block was written."""
-    taps.replace(chunks, "_note_taken", lambda *_: None)
+    taps.replace(file_chunks, "_note_taken", lambda *_: None)
 
 
 @mutant("overlays", HOLD, seeds=3)
 def borrow_beyond_a_truncation(taps: Taps) -> None:
     """An overlay still borrows truncated blocks when the truncation is done."""
-    taps.replace(chunks, "_truncate_map", lambda *_: True)
+    taps.replace(file_chunks, "_truncate_map", lambda *_: True)
 
 
 @mutant("overlays", HOLD, seeds=3)
@@ -127,19 +127,19 @@ def commit_a_copy_without_a_sync(taps: Taps) -> None:
 @directed("a_copy_that_one_replica_refuses_is_made_anew_along_the_chain")
 def commit_a_copy_that_a_replica_lacks(taps: Taps) -> None:
     """A copy that goes to all replicas at once counts as made if any of them has it."""
-    taps.edit(_small_copies.fan_out, "if failures:", "if not answers:")
+    taps.edit(small_copies.fan_out, "if failures:", "if not answers:")
 
 
 @directed(POWER_CUT)
 def widen_a_write_with_zeros(taps: Taps) -> None:
     """A write to a borrowed block lacks the old bytes around it."""
-    taps.edit(_whole_blocks.widened, "bytearray(data)", "bytearray(len(data))")
+    taps.edit(whole_blocks.widened, "bytearray(data)", "bytearray(len(data))")
 
 
 @directed(POWER_CUT)
 def commit_a_copy_without_its_write(taps: Taps) -> None:
     """The masters put a copy in the file, and ignore the size that comes with it."""
-    taps.replace(chunks, "commits_write", lambda *_: False)
+    taps.replace(file_chunks, "commits_write", lambda *_: False)
 
 
 @directed("a_carried_write_has_the_effects_of_any_other")
@@ -195,7 +195,7 @@ def send_the_end_with_a_part(taps: Taps) -> None:
 @directed(EVERY_REPLICA)
 def borrow_what_one_replica_has_synced(taps: Taps) -> None:
     """A base counts as durable if any replica is."""
-    taps.edit(_bases.durable_shape, " or len(durable) < len(chunk.replicas)", "")
+    taps.edit(bases.durable_shape, " or len(durable) < len(chunk.replicas)", "")
 
 
 @directed(EVERY_REPLICA)

@@ -7,16 +7,16 @@ from typing import Any
 
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
-from chunkserver.packs import _reuse, reader, rewriting, sources, verifying
+from chunkserver.packs import reader, reuse, rewriting, sources, verifying
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.packing import PackJob
 from chunkserver.packs.reader import PackReader
 from chunkserver.packs.service import PackService
 from chunkserver.packs.sources import Sources
-from dfs.chunk import segments
-from dfs.chunk.bodies import Index
-from dfs.chunk.segments import Cipher
 from dfs.client.chunks.writer import ChunkWriter
+from dfs.rules.chunk import segments
+from dfs.rules.chunk.bodies import Index
+from dfs.rules.chunk.segments import Cipher
 from master.chunks.overlay_recovery import WrittenOverlays
 from master.packs import layouts, rebuilding
 from master.packs.adoption import Adoptions
@@ -27,7 +27,9 @@ from master.packs.packer import Packer
 from master.packs.placing import Placing
 from master.packs.search import PackSearch
 from master.packs.upkeep import Upkeep
-from master.state import chunk_tails, inode_classes, packing, recovery, references
+from master.state import recovery
+from master.state.chunks import chunk_tails, references
+from master.state.packs import inode_classes, packing
 from tests.simulation.mutants.kinds import Plant, directed, mutant
 from tests.simulation.taps import Taps
 
@@ -133,7 +135,7 @@ def read_no_chunk_back(taps: Taps) -> None:
 @directed("segments_that_are_taken_over_in_a_wrong_order_replace_nothing")
 def take_over_segments_anywhere(taps: Taps) -> None:
     """P16: the read-back passes over every segment of a base, wherever the recipe has it."""
-    taps.edit(_reuse.taken_by, "offers.get(at) == part", "part in offers.values()")
+    taps.edit(reuse.taken_by, "offers.get(at) == part", "part in offers.values()")
 
 
 @directed("a_rewrite_with_bad_memory_replaces_nothing")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 
-from master.leases._queued_requests import QueuedRequests
-from master.leases._queues import LeaseQueues, Place
+from master.leases.queued_requests import QueuedRequests
+from master.leases.queues import LeaseQueues, Place
 from master.locks.service import LockService
 from master.locks.table import LockedFile
 from tests.simulation.mutants.kinds import directed

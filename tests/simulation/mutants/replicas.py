@@ -21,7 +21,7 @@ from dfs.runtime.current import current_env
 from master.chunks import reports
 from master.chunks.deletions import Deletions
 from master.chunks.resync import PendingResync, Resync
-from master.state import references, replicas
+from master.state.chunks import references, replicas
 from master.state.commands import ReplicaChange
 from master.state.transaction import Transaction
 from tests.simulation.mutants.kinds import directed, mutant

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from chunkserver.disk import _indexing
-from chunkserver.disk._disk_choice import DiskChoice
-from chunkserver.disk._disk_scans import DiskScans
-from chunkserver.disk._group_commit import GroupCommit
-from chunkserver.disk._header_index import HeaderIndex
+from chunkserver.disk import indexing
 from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.disk_choice import DiskChoice
+from chunkserver.disk.disk_scans import DiskScans
 from chunkserver.disk.entries import ReplicaEntry
+from chunkserver.disk.group_commit import GroupCommit
+from chunkserver.disk.header_index import HeaderIndex
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.store import Store
@@ -44,7 +44,7 @@ def erase_record_without_sync(taps: Taps) -> None:
 @directed("the_index_agrees_with_the_headers_after_any_crash")
 def index_unsynced_headers(taps: Taps) -> None:
     """A record is written before its header is durable."""
-    taps.edit(_indexing._add_pending, "disk.sync_file_system", "disk.exists")
+    taps.edit(indexing._add_pending, "disk.sync_file_system", "disk.exists")
 
 
 @directed("the_index_agrees_with_the_headers_after_any_crash")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from chunkserver._lanes.service import Lanes
-from chunkserver._lanes.sources import Sources, _Published
-from chunkserver.admission import ChunkserverAdmission
-from chunkserver.batched_reads import BatchedReads
+from chunkserver.access.admission import ChunkserverAdmission
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.store import Store
+from chunkserver.lanes.service import Lanes
+from chunkserver.lanes.sources import Sources, _Published
 from chunkserver.packs.reader import PackReader
+from chunkserver.reads.batched_reads import BatchedReads
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.server_lane import Reading, TwinServerLane
 from tests.simulation.taps import Taps

@@ -8,8 +8,8 @@ from typing import Any
 from dfs.client.masters.session import ClientSession
 from dfs.client.masters.sessions import Sessions
 from dfs.messages.operations import RemoveDirectory
-from dfs.namespace.directories import enter, require_entry
-from dfs.namespace.rows import Rows
+from dfs.rules.namespace.directories import enter, require_entry
+from dfs.rules.namespace.rows import Rows
 from master.clients.reaper import Reaper
 from master.leases.sessions import LiveSessions
 from master.state import queries, records, sessions

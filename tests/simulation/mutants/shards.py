@@ -5,7 +5,7 @@ from __future__ import annotations
 from dfs.admin import volumes
 from dfs.client.shards import crossings
 from dfs.client.shards.removals import RemovalOrder
-from dfs.namespace import flags
+from dfs.rules.namespace import flags
 from master.leases import row_replies
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps

@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-from chunkserver._disk_requests import DiskRequests
-from chunkserver._next_links import NextLinks
+from chunkserver.control.epochs import DiskEpochs
 from chunkserver.data_path import DataPath
-from chunkserver.disk._disk_scans import DiskScans
-from chunkserver.disk._health import DiskHealth
-from chunkserver.disk._isolation import Isolation
+from chunkserver.disk.disk_scans import DiskScans
+from chunkserver.disk.health import DiskHealth
 from chunkserver.disk.io_threads import Lane
+from chunkserver.disk.isolation import Isolation
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.moving import ReplicaMover
-from chunkserver.epochs import DiskEpochs
-from chunkserver.fence import Fence
-from chunkserver.new_replicas import NewReplicas
+from chunkserver.disk_requests import DiskRequests
 from chunkserver.scrub.service import Scrub
+from chunkserver.writes.fence import Fence
+from chunkserver.writes.new_replicas import NewReplicas
+from chunkserver.writes.next_links import NextLinks
 from dfs.client.chunks import holes
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.write_batches import WriteBatches
-from master._health import chunkservers
-from master._health.chunkservers import ChunkserverHealth
-from master._health.links import LinkTests, locate
-from master._health.relief import Relief
-from master._health.verdicts import Verdicts, outliers
 from master.chunks import resync_plan
 from master.chunks.servers import LiveServer
+from master.health import chunkservers
+from master.health.chunkservers import ChunkserverHealth
+from master.health.links import LinkTests, locate
+from master.health.relief import Relief
+from master.health.verdicts import Verdicts, outliers
 from master.packs.packer import Packer
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from master._health import master_probes, masters
-from master._health.master_watch import MasterWatch
+from master.health import master_probes, masters
+from master.health.master_watch import MasterWatch
 from master.leadership import Leadership
 from master.raft import succession
-from master.raft._long_flushes import LongFlushes
+from master.raft.long_flushes import LongFlushes
 from master.raft.transport import PeerTransport
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps

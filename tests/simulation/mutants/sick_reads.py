@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dfs.client.chunks import _hedging
+from dfs.client.chunks import hedging
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.servers import Servers
-from dfs.client.disk_cache._health import CacheHealth
+from dfs.client.disk_cache.health import CacheHealth
 from dfs.client.disk_cache.updater import Updater
 from dfs.client.prefetch import whole_chunks
 from tests.simulation.mutants.kinds import directed, mutant
@@ -15,7 +15,7 @@ from tests.simulation.taps import Taps
 @mutant("sick-reads", "reads.progress", seeds=1, seconds=12.0, faults=("delay_first_replica",))
 def never_hedge(taps: Taps) -> None:
     """A late read waits for its replica."""
-    taps.replace(_hedging.Hedger, "_is_late", lambda *_: False)
+    taps.replace(hedging.Hedger, "_is_late", lambda *_: False)
 
 
 @directed("reads_stay_in_their_zone")
@@ -45,13 +45,13 @@ def hedge_no_local_read(taps: Taps) -> None:
 @directed("equally_slow_servers_get_few_hedges")
 def hedge_after_a_fixed_time(taps: Taps) -> None:
     """Whether a read is late does not depend on the usual time."""
-    taps.replace(_hedging, "LATE_FACTOR", 0)
+    taps.replace(hedging, "LATE_FACTOR", 0)
 
 
 @directed("hedges_that_do_not_help_have_a_budget")
 def hedge_without_a_budget(taps: Taps) -> None:
     """Every late read is hedged."""
-    taps.edit(_hedging.Hedger._hedge_late_reads, "self._tokens < 1", "False")
+    taps.edit(hedging.Hedger._hedge_late_reads, "self._tokens < 1", "False")
 
 
 @directed("a_failing_cache_is_bypassed")

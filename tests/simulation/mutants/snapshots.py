@@ -9,18 +9,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs._parallel import for_each
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.rows.leases import Leases
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Failure
-from dfs.namespace.tables import EXTENTS
+from dfs.rules.namespace.tables import EXTENTS
+from dfs.tasks.parallel import for_each
 from master.clients.requests import Clients
 from master.history.snapshots.taking import Taking
-from master.state import chunkmap
-from master.state.past import Past
+from master.state.chunks import chunkmap
 from master.state.snapshots import Catalog
+from master.state.snapshots.past import Past
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps
 

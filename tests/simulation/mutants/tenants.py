@@ -5,7 +5,7 @@ from __future__ import annotations
 from master.access import rows, service
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules
-from master.state.confinement import Confinement
+from master.state.volumes.confinement import Confinement
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps
 from tests.simulation.workloads.rogue import RULE

@@ -10,7 +10,7 @@ from dfs.client.file.data_versions import Unsynced
 from dfs.client.file.dirty import DirtyBuffer
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.write_back import WriteBack
-from dfs.rpc import Pool
+from dfs.net.rpc import Pool
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 

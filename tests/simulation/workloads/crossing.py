@@ -18,7 +18,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from dfs.messages.snapshots import Snapshot
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.common import make_directory, pace
 from tests.support.scenarios import content

@@ -25,9 +25,9 @@ from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename, SetAttributes, Unlink
-from dfs.namespace.records import Inode, decode_entry, key, range_of
-from dfs.namespace.tables import DENTRIES, INODES, Tables
-from master.state import feed
+from dfs.rules.namespace.records import Inode, decode_entry, key, range_of
+from dfs.rules.namespace.tables import DENTRIES, INODES, Tables
+from master.state.activity import feed
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.common import make_directory, pace, recorded
 

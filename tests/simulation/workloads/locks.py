@@ -19,7 +19,7 @@ from dfs.client import Client
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.locks import Lock, LockKind
 from dfs.messages.operations import Create
-from dfs.namespace.locks import exclude
+from dfs.rules.namespace.locks import exclude
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.common import make_directory, pace, recorded
 

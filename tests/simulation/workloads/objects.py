@@ -20,7 +20,7 @@ from dfs.client import Client
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 from tests.gateway.s3.requests import signed
 from tests.simulation import registers
 from tests.simulation.history import Op

@@ -37,10 +37,10 @@ from dfs.messages.metadata import (
 from dfs.messages.rows import InodeRows
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.messages.trash import LostName
-from dfs.namespace.records import Inode, key_number, range_of
-from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, listing_of, present_of, slot_of
-from dfs.namespace.tables import INODES, ROW_TABLES
-from dfs.rpc.codec import Message
+from dfs.net.rpc.codec import Message
+from dfs.rules.namespace.records import Inode, key_number, range_of
+from dfs.rules.namespace.snapshot_inodes import SNAPSHOTS, in_slot, listing_of, present_of, slot_of
+from dfs.rules.namespace.tables import INODES, ROW_TABLES
 from dfs.runtime import Env
 from master.access.fields import FIELDS
 from master.state import trash

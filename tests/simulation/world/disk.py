@@ -20,8 +20,8 @@ from dataclasses import dataclass
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.runtime._disk_errors import failed_close
 from dfs.runtime.disk import UNKNOWN, DeviceActivity, DiskSpace, Encryption
+from dfs.runtime.disk_errors import failed_close
 from dfs.runtime.network import Buffer
 from tests.simulation.world.env import SimEnv
 from tests.simulation.world.inode import PAGE_BYTES, Inode

@@ -19,7 +19,7 @@ STEPS = {
     "write a body": "chunkserver.packs.access:BodyAccess.write",
     "seal": "chunkserver.packs.access:BodyAccess.seal",
     "commit": "master.packs.jobs:Jobs.commit",
-    "delete": "chunkserver.leader:ControlConnection._delete_idle",
+    "delete": "chunkserver.control.leader:ControlConnection._delete_idle",
     "rebuild": "chunkserver.packs.service:PackService._rebuild",
     "unpack": "chunkserver.packs.service:PackService._unpack",
 }

@@ -9,19 +9,19 @@ from urllib.parse import quote
 
 import msgspec
 
-from dfs.gateway.common._rates import Pace, RateLimiter
 from dfs.gateway.common.ancestors import AncestryFinder
-from dfs.gateway.s3.api import _reasons
+from dfs.gateway.common.rates import Pace, RateLimiter
+from dfs.gateway.s3.api import reasons
 from dfs.gateway.s3.api.payload import Payload
-from dfs.gateway.s3.auth import _key_policies, authorization
-from dfs.gateway.s3.auth._key_ring import KeyRing
-from dfs.gateway.s3.auth._policy import texts
+from dfs.gateway.s3.auth import authorization, key_policies
 from dfs.gateway.s3.auth.authorization import Policy
+from dfs.gateway.s3.auth.key_ring import KeyRing
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys, canonical_id
+from dfs.gateway.s3.auth.policy import texts
 from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _object_grants
+from dfs.gateway.s3.store import object_grants
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Secret
 from dfs.gateway.s3.store.data_keys import DataKeys
@@ -32,8 +32,8 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found, Grant, Record
 from dfs.gateway.s3.store.uploads import Uploads
 from dfs.gateway.s3.store.versions import Versions
-from dfs.http.connection import Request, number_in
-from dfs.namespace import permissions
+from dfs.net.http.connection import Request, number_in
+from dfs.rules.namespace import permissions
 from dfs.runtime import Env
 
 _BLOCK = "PublicAccessBlockConfiguration"
@@ -254,9 +254,9 @@ class Call:
         """Return those that the caller's key may see. Raises S3Error AccessDenied."""
         context = self._context()
         for policy in self.identity.policies:
-            if _key_policies.denies(policy, "s3:ListAllMyBuckets", context):
+            if key_policies.denies(policy, "s3:ListAllMyBuckets", context):
                 raise S3Error("AccessDenied", "the policy of this key denies s3:ListAllMyBuckets")
-            buckets = [one for one in buckets if _key_policies.shows(policy, one.name, context)]
+            buckets = [one for one in buckets if key_policies.shows(policy, one.name, context)]
         return buckets
 
     def _is_within_limits(self, action: str, key: str, more: Context | None) -> bool:
@@ -264,7 +264,7 @@ class Call:
         if not policies:
             return True
         context, resource = {**self._context(), **(more or {})}, self._resource(key)
-        return all(_key_policies.allows(one, action, resource, context) for one in policies)
+        return all(key_policies.allows(one, action, resource, context) for one in policies)
 
     def _resource(self, key: str) -> str:
         return f"{self.bucket_name}/{key}" if key else self.bucket_name
@@ -292,10 +292,10 @@ class Call:
             more = {**of_tags(found.record.tags, "existing"), **(more or {})}
         owners = self.bucket.owner, self.owner_of(found)
         # Access control lists grant no rights for tags.
-        acl = () if action.endswith("Tagging") else _object_grants.acl_of(found, self.bucket) or ()
+        acl = () if action.endswith("Tagging") else object_grants.acl_of(found, self.bucket) or ()
         is_allowed = self._may(action, permission, acl, owners, found.key, more)
         if is_allowed and permission == "READ" and not self.is_readable(found):
-            is_allowed = self._because(_reasons.CLOSED_FILE, allows=False)
+            is_allowed = self._because(reasons.CLOSED_FILE, allows=False)
         if not is_allowed:
             self.must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
@@ -318,7 +318,7 @@ class Call:
 
     def owner_of(self, found: Found) -> int:
         """The owner of the object, by S3's rules."""
-        if not self.bucket.as_mounted and _object_grants.is_foreign(found, self.bucket):
+        if not self.bucket.as_mounted and object_grants.is_foreign(found, self.bucket):
             return self.bucket.owner
         return self.owner_among(found.attributes.uid, found.record)
 
@@ -345,21 +345,21 @@ class Call:
         if not self._is_within_limits(action, key, more):
             return self._because(self._why_not_within_limits(action, key, more), allows=False)
         if statement := self._statement(action, key, more):
-            reason = _reasons.by_statement(statement, action, "the bucket's")
+            reason = reasons.by_statement(statement, action, "the bucket's")
             return self._because(reason, allows=statement["Effect"] == "Allow")
         if is_somebody and identity.uid == 0:
-            return self._because(_reasons.BY_ROOT, allows=True)
+            return self._because(reasons.BY_ROOT, allows=True)
         if is_somebody and identity.uid in owners:
-            return self._because(_reasons.BY_OWNERSHIP, allows=True)
+            return self._because(reasons.BY_OWNERSHIP, allows=True)
         if bucket.ownership == "BucketOwnerEnforced":
             acl = ()
         if bucket.settings.get(_BLOCK, {}).get("IgnorePublicAcls") == "true":
             acl = authorization.without_public(acl)
         if permission and authorization.grants(acl, identity, permission):
-            return self._because(_reasons.BY_ACL, allows=True)
+            return self._because(reasons.BY_ACL, allows=True)
         if bucket.as_mounted and is_somebody and permission in ("READ", "WRITE"):
-            return self._because(_reasons.BY_FILE, allows=True)
-        return self._because(_reasons.NOTHING, allows=False)
+            return self._because(reasons.BY_FILE, allows=True)
+        return self._because(reasons.NOTHING, allows=False)
 
     def _because(self, reason: str, *, allows: bool) -> bool:
         if self.reasons is not None:
@@ -370,7 +370,7 @@ class Call:
         asked = ANYBODY, action, self._resource(key), {**self._context(), **(more or {})}
         statements = (authorization.deciding(one, *asked) for one in self.identity.policies)
         denial = next((one for one in statements if one and one["Effect"] == "Deny"), None)
-        return _reasons.by_limits(denial, action)
+        return reasons.by_limits(denial, action)
 
     def _is_denied(self, action: str, key: str, more: Context | None) -> bool:
         statement = self._statement(action, key, more)

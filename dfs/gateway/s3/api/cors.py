@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.auth._policy.operators import matches
+from dfs.gateway.s3.auth.policy.operators import matches
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import Bucket
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 CONFIGURATION = "CORSConfiguration"
 METHODS = ("GET", "PUT", "HEAD", "POST", "DELETE")

@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator
 from urllib.parse import urlencode
 
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import _unsupported, forms, headers
+from dfs.gateway.s3.api import forms, headers, unsupported
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import describe, sealed, store, tags_in
-from dfs.gateway.s3.auth import _session_tokens
+from dfs.gateway.s3.auth import session_tokens
 from dfs.gateway.s3.auth.keys import ANYBODY
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import classes, encryption
 from dfs.gateway.s3.store.record import Found, Record
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 from dfs.runtime import Buffer
 
 _KEPT = ("host", "origin", "referer", "user-agent")
@@ -27,13 +27,13 @@ async def post_object(call: Call) -> Response:
     form = await forms.read(call.header("content-type"), call.payload.pieces())
     if not form.fields.get("key"):
         raise S3Error("InvalidArgument", "a form has a field named key")
-    _unsupported.refuse_fields(form.fields, "the field", changes=True)
+    unsupported.refuse_fields(form.fields, "the field", changes=True)
     form.fields["key"] = form.fields["key"].replace("${filename}", form.filename)
     call.identity = ANYBODY
     allowed = forms.Allowed()
     access_key = forms.access_key_of(form.fields)
     if access_key:
-        token = form.fields.get(_session_tokens.FIELD, "")
+        token = form.fields.get(session_tokens.FIELD, "")
         signer = await call.parts.key_ring.signer(access_key, token)
         forms.check_signature(form.fields, signer.secret)
         now_s = call.parts.env.clock.wall_ns() / 1e9

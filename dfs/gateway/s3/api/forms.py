@@ -20,7 +20,7 @@ from dfs.gateway.s3.api.payload import DECODED
 from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.forms import FormReader
+from dfs.net.http.forms import FormReader
 from dfs.runtime import Buffer
 
 FIELDS_MAX_BYTES = 64 << 10  # limit for one field

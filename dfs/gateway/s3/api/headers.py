@@ -10,7 +10,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.record import Found, Record
 from dfs.gateway.s3.times import http_time, iso_time, seconds_of
-from dfs.http.ranges import byte_range
+from dfs.net.http.ranges import byte_range
 
 KEPT = (
     "cache-control",

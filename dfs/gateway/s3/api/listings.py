@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from dfs.gateway.s3.api._added_buckets import versions_shown
+from dfs.gateway.s3.api.added_buckets import versions_shown
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import document
 from dfs.gateway.s3.auth import acls
@@ -21,7 +21,7 @@ from dfs.gateway.s3.store.sections import Section
 from dfs.gateway.s3.store.versions import NULL, Version
 from dfs.gateway.s3.store.walk import SLASH, Walk, text
 from dfs.gateway.s3.times import iso_time
-from dfs.http.connection import Response, number_in
+from dfs.net.http.connection import Response, number_in
 
 KEYS_MAX = 1000
 BUCKETS_MAX = 10_000

@@ -7,15 +7,15 @@ from collections.abc import Callable
 import msgspec
 
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api._finding import find_allowed
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.finding import find_allowed
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document
 from dfs.gateway.s3.auth.policy_context import Context, of_lock
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import locks
 from dfs.gateway.s3.store.record import Found, Lock, Record
 from dfs.gateway.s3.times import iso_time
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 
 async def _locked(call: Call, action: str, more: Context | None = None) -> Found:

@@ -13,20 +13,13 @@ from urllib.parse import unquote, unquote_plus
 from dfs.errors import ChangedError, Failure
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
-from dfs.gateway.s3.api._finding import find_allowed
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.finding import find_allowed
 from dfs.gateway.s3.auth import acls, authorization
 from dfs.gateway.s3.auth.policy_context import of_tags
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import (
-    _object_grants,
-    classes,
-    encryption,
-    lifecycle,
-    locks,
-    non_utf8_keys,
-)
+from dfs.gateway.s3.store import classes, encryption, lifecycle, locks, non_utf8_keys, object_grants
 from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import OF_OTHERS, Rules
@@ -34,10 +27,10 @@ from dfs.gateway.s3.store.record import Found, Grant, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
-from dfs.http.connection import Pieces, Response, number_in
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
-from dfs.namespace.storage_classes import key_of
+from dfs.net.http.connection import Pieces, Response, number_in
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 Handler = Callable[[Call], Awaitable[Response]]
@@ -537,7 +530,7 @@ async def get_acl(call: Call) -> Response:
     """GetObjectAcl."""
     found = await find_allowed(call, "s3:GetObjectAcl", "READ_ACP")
     owner = call.owner_of(found)
-    acl = _object_grants.acl_of(found, call.bucket)
+    acl = object_grants.acl_of(found, call.bucket)
     if acl is None or call.bucket.ownership == "BucketOwnerEnforced":
         acl = authorization.canned("private", owner, call.bucket.owner)
     body = await acls.document(call, owner, acl)
@@ -547,7 +540,7 @@ async def get_acl(call: Call) -> Response:
 async def put_acl(call: Call) -> Response:
     """PutObjectAcl."""
     found = await find_allowed(call, "s3:PutObjectAcl", "WRITE_ACP")
-    is_taken_over = not call.bucket.as_mounted and _object_grants.is_foreign(found, call.bucket)
+    is_taken_over = not call.bucket.as_mounted and object_grants.is_foreign(found, call.bucket)
     owner = call.bucket.owner if is_taken_over else found.attributes.uid
     acl = await acls.of_headers(call, owner, call.bucket.owner)
     if acl is None:

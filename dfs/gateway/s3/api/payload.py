@@ -19,7 +19,7 @@ from dfs.gateway.s3.auth import sigv4
 from dfs.gateway.s3.auth.sigv4 import ChunkSigner
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
-from dfs.http.connection import PIECE_BYTES, Body, Request
+from dfs.net.http.connection import PIECE_BYTES, Body, Request
 from dfs.runtime import Buffer, Env
 
 INLINE_BYTES = 64 << 10  # pieces up to this size are hashed without a thread

@@ -6,7 +6,6 @@ import errno
 import os
 from typing import Any
 
-from dfs._parallel import for_each
 from dfs.client import origin
 from dfs.errors import Failure, ignoring
 from dfs.gateway.s3 import xml
@@ -20,7 +19,8 @@ from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
+from dfs.tasks.parallel import for_each
 
 DELETED_AT_ONCE = 1000
 AT_A_TIME = 16

@@ -26,7 +26,7 @@ from dfs.gateway.s3.api.settings_calls import (
     without,
 )
 from dfs.gateway.s3.errors import S3Error
-from dfs.http.connection import Request, Response
+from dfs.net.http.connection import Request, Response
 
 Handler = Callable[[Call], Awaitable[Response]]
 Named = tuple[str, Handler]

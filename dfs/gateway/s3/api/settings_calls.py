@@ -18,12 +18,12 @@ from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.headers import checked_tags
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_set, tags_in
 from dfs.gateway.s3.auth import acls, authorization
-from dfs.gateway.s3.auth._policy import texts
+from dfs.gateway.s3.auth.policy import texts
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _upkeep, encryption, events, lifecycle, locks
-from dfs.gateway.s3.store._access_settings import LIFECYCLE_CALLER, encode_caller
+from dfs.gateway.s3.store import encryption, events, lifecycle, locks, upkeep
+from dfs.gateway.s3.store.access_settings import LIFECYCLE_CALLER, encode_caller
 from dfs.gateway.s3.store.buckets import Bucket
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 REGION = "us-east-1"  # region of buckets whose creator has named none
 _LOCATION = "LocationConstraint"
@@ -282,9 +282,9 @@ async def _assign(call: Call, field: str, value: object) -> None:
 
 async def _update_status(call: Call) -> None:
     """Call it after a change of the bucket. `call.bucket` is still as it was before."""
-    if _upkeep.may_be_named(call.bucket):
+    if upkeep.may_be_named(call.bucket):
         parts = call.parts
-        await _upkeep.Upkeep(parts.env, parts.objects.client, parts.buckets).publish_notes()
+        await upkeep.Upkeep(parts.env, parts.objects.client, parts.buckets).publish_notes()
 
 
 async def _set(call: Call, name: str, value: Any) -> None:

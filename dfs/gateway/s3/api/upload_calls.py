@@ -8,7 +8,7 @@ from typing import Any
 
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
-from dfs.gateway.s3.api._added_buckets import may_list
+from dfs.gateway.s3.api.added_buckets import may_list
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.listings import Asked, Names, page_of, raw
 from dfs.gateway.s3.api.object_calls import (
@@ -32,7 +32,7 @@ from dfs.gateway.s3.store.objects import OF_OTHERS
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.uploads import Completion, Part, Upload, Wanted
 from dfs.gateway.s3.times import iso_time
-from dfs.http.connection import Response, number_in
+from dfs.net.http.connection import Response, number_in
 
 PAGE_MAX = 1000
 

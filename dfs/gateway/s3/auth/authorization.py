@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from dfs.gateway.s3.auth._policy import operators, texts
-from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.keys import Identity, canonical_id, is_long_key_name
+from dfs.gateway.s3.auth.policy import operators, texts
+from dfs.gateway.s3.auth.policy.operators import items, matches
 from dfs.gateway.s3.auth.policy_context import Context, under_all_names
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.record import Grant

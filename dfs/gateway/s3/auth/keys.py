@@ -13,8 +13,8 @@ import msgspec
 from dfs.client import Client
 from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.s3.store.documents import Documents
-from dfs.http.connection import number_in
 from dfs.messages.common import Credentials
+from dfs.net.http.connection import number_in
 from dfs.runtime import Env
 
 NOBODY, NO_UID = 65534, 2**32 - 1

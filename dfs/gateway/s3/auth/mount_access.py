@@ -14,12 +14,12 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 from typing import Any
 
-from dfs.gateway.s3.auth._policy.actions import TARGETS, Target
-from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.authorization import Policy, names_of, principals
+from dfs.gateway.s3.auth.policy.actions import TARGETS, Target
+from dfs.gateway.s3.auth.policy.operators import items, matches
 from dfs.messages.common import Attributes
-from dfs.namespace import acls
-from dfs.namespace.acls import AclEntry
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.acls import AclEntry
 
 READ, WRITE = 0o5, 0o7
 WRITES = 0o2

@@ -1,4 +1,4 @@
-"""The values that a request has for the keys of conditions (`_policy.condition_keys`).
+"""The values that a request has for the keys of conditions (`policy.condition_keys`).
 
 Keys are in lower case here. A key without values counts as missing.
 """
@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import parse_qsl, unquote
 
-from dfs.gateway.s3.auth._policy.condition_keys import (
+from dfs.gateway.s3.auth.keys import Identity, canonical_id
+from dfs.gateway.s3.auth.policy.condition_keys import (
     ALWAYS_MISSING,
     IN_QUERY,
     LOCK,
@@ -19,9 +20,8 @@ from dfs.gateway.s3.auth._policy.condition_keys import (
     PRESENT,
     WITH_TAG,
 )
-from dfs.gateway.s3.auth.keys import Identity, canonical_id
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 Context = Mapping[str, tuple[str, ...]]
 

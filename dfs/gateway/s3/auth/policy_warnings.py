@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 
-from dfs.gateway.s3.auth._policy.operators import asks_for
 from dfs.gateway.s3.auth.authorization import Policy
-from dfs.http.connection import Request
-from dfs.http.proxies import FORWARDED_FOR, FORWARDED_PROTO
+from dfs.gateway.s3.auth.policy.operators import asks_for
+from dfs.net.http.connection import Request
+from dfs.net.http.proxies import FORWARDED_FOR, FORWARDED_PROTO
 
 log = logging.getLogger(__name__)
 

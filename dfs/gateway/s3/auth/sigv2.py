@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from itertools import product
 from urllib.parse import unquote, unquote_plus
 
-from dfs.gateway.s3.auth._session_tokens import FIELD as _TOKEN
+from dfs.gateway.s3.auth.session_tokens import FIELD as _TOKEN
 from dfs.gateway.s3.auth.sigv4 import SKEW_S, Fold, fold_blanks, fold_white_space
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.connection import Request
+from dfs.net.http.connection import Request
 
 PREFIX = "AWS "
 _SIGNED = frozenset(

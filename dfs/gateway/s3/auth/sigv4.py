@@ -17,7 +17,7 @@ from itertools import repeat
 from urllib.parse import quote, unquote
 
 from dfs.gateway.s3.errors import S3Error
-from dfs.http.connection import Request, number_in
+from dfs.net.http.connection import Request, number_in
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED = "UNSIGNED-PAYLOAD"

@@ -3,7 +3,8 @@
 New buckets are made below `/s3`. Any other directory can be made a bucket, too. The user who makes
 a bucket owns it and its directory. On a mount the directory is open only to users who may read
 everything in the bucket (`mount_access`). It is closed before a change that takes permissions away,
-and opened after one that grants them. Its past stays closed (`dfs.namespace._private_history`).
+and opened after one that grants them. Its past stays closed
+(`dfs.rules.namespace.private_history`).
 
 If the directory of a bucket is removed on a mount, the bucket is gone. If the bucket kept versions,
 its owner gets these back by creating it again. Otherwise its name is free. If a directory of that
@@ -33,10 +34,9 @@ from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Place
 from dfs.errors import Code, Failure, ignoring
 from dfs.files.user_files import attribute_of
-from dfs.gateway.common import _tag_readers
-from dfs.gateway.common._cache_limit import CacheLimits
+from dfs.gateway.common import tag_readers
+from dfs.gateway.common.cache_limit import CacheLimits
 from dfs.gateway.s3.api.payload import DECODED
-from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth.authorization import is_public_policy
 from dfs.gateway.s3.auth.keys import Identity, Keys
 from dfs.gateway.s3.auth.mount_access import (
@@ -48,21 +48,22 @@ from dfs.gateway.s3.auth.mount_access import (
     now_into,
     permissions,
 )
+from dfs.gateway.s3.auth.policy import texts
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _access_settings, _encrypting, _versioned, directories
+from dfs.gateway.s3.store import access_settings, directories, encrypting, versioned
 from dfs.gateway.s3.store import record as records
-from dfs.gateway.s3.store._access_settings import STRICT
-from dfs.gateway.s3.store._charges import Charges
+from dfs.gateway.s3.store.access_settings import STRICT
+from dfs.gateway.s3.store.charges import Charges
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Grant
 from dfs.gateway.s3.store.sections import Section, Sections
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import RemoveXattr, SetXattr
-from dfs.namespace import _private_history, acls
-from dfs.namespace.shard_inodes import shard_of
-from dfs.periodic import Periodic
+from dfs.rules.namespace import acls, private_history
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 
@@ -271,7 +272,7 @@ class Buckets:
         if bucket.as_mounted:  # its files may have the ACLs of an earlier release
             bucket.settings = {STRICT: True}
         else:
-            bucket.settings = _access_settings.of_new_bucket(bucket.created_ns)
+            bucket.settings = access_settings.of_new_bucket(bucket.created_ns)
         if not await self.documents.add(bucket.name, bucket):
             raise S3Error("BucketAlreadyExists", f"there is a bucket {bucket.name!r}")
         await self._open(bucket)
@@ -311,7 +312,7 @@ class Buckets:
         elif bucket is not None:
             await self._move(bucket, bucket.directory)
         if bucket is not None and bucket.keeps_versions:
-            await _versioned.mark_all(self._files, bucket.directory)
+            await versioned.mark_all(self._files, bucket.directory)
 
     async def _open(self, bucket: Bucket) -> None:
         """Give the directory the permissions that follow from the bucket.
@@ -322,8 +323,8 @@ class Buckets:
         while known is not None:
             bucket = known
             await self._let_in(bucket)
-            encrypts = _encrypting.CONFIGURATION in bucket.settings
-            await _encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=encrypts)
+            encrypts = encrypting.CONFIGURATION in bucket.settings
+            await encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=encrypts)
             known = await self.documents.read(bucket.name)
             if known == bucket:
                 return
@@ -337,11 +338,11 @@ class Buckets:
         if only_less:
             after = before.also(after)
         else:
-            mark = await attribute_of(self._client, bucket.directory, _private_history.NAME, ROOT)
+            mark = await attribute_of(self._client, bucket.directory, private_history.NAME, ROOT)
             is_unmarked = not mark and after != _CLOSED  # an earlier release has opened it
             if is_unmarked or after.exceeds(before):
-                now = _private_history.encode(self._client.now_ns())
-                await self._set_marks(bucket, _private_history.OPENED, now)
+                now = private_history.encode(self._client.now_ns())
+                await self._set_marks(bucket, private_history.OPENED, now)
             await self._mark(bucket, is_open=after != _CLOSED)
         if before != after or is_unmarked:
             await self._set_list(bucket.directory, acls.ACCESS, after.packed())
@@ -358,17 +359,17 @@ class Buckets:
 
     async def _mark(self, bucket: Bucket, *, is_open: bool) -> None:
         """Keep from those who may enter the directory what the policy does not give them."""
-        always = _private_history.encode(_private_history.ALWAYS)
+        always = private_history.encode(private_history.ALWAYS)
         if is_open:
-            await self._set_marks(bucket, _private_history.NAME, always)
+            await self._set_marks(bucket, private_history.NAME, always)
         else:  # closing a bucket does not wait for the shards of its volumes
-            await self._set_mark(bucket.directory, _private_history.NAME, always)
+            await self._set_mark(bucket.directory, private_history.NAME, always)
         readers = b""
         if bucket.policy is not None:
             everybody, users = await self._permitted(bucket)
             uids = [uid for uid, actions in users.items() if _GET_TAGS in actions]
-            readers = b"" if _GET_TAGS in everybody else _tag_readers.encode(uids)
-        await self._set_mark(bucket.directory, _tag_readers.NAME, readers)
+            readers = b"" if _GET_TAGS in everybody else tag_readers.encode(uids)
+        await self._set_mark(bucket.directory, tag_readers.NAME, readers)
 
     async def _set_mark(self, directory: int, name: bytes, value: bytes) -> None:
         """b"" removes it. An immutable or moving directory gets it in a later repair."""
@@ -410,13 +411,13 @@ class Buckets:
         """Give directories that were made for objects the permissions that new ones would get."""
         packed = admitted.packed()
         default = packed if admitted.users else b""
-        until_now = _private_history.encode(self._client.now_ns())
+        until_now = private_history.encode(self._client.now_ns())
         await self._set_list(directory, acls.DEFAULT, default)
         walk = await self._files.walk(directory)
         async for entry in walk:
             if stat.S_ISDIR(entry.attributes.mode) and records.decode(entry.xattr).implicit:
                 if _has_writers(admitted):  # they could move it out of the bucket, with its trash
-                    await self._set_list(entry.attributes.inode, _private_history.NAME, until_now)
+                    await self._set_list(entry.attributes.inode, private_history.NAME, until_now)
                 await self._set_list(entry.attributes.inode, acls.ACCESS, packed)
                 await self._set_list(entry.attributes.inode, acls.DEFAULT, default)
             else:
@@ -443,13 +444,13 @@ class Buckets:
         if not await self._has_directory(bucket):
             return
         await self.charges.clear(bucket.section)
-        await _encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=False)
+        await encrypting.mark(self._files, bucket.directory, bucket.name, encrypts=False)
         cache_s = bucket.settings.get(CACHE_SETTING, 0)
         await CacheLimits(self._env, self._client).note_shortened(bucket.directory, old_s=cache_s)
         if not bucket.as_mounted:
-            until_now = _private_history.encode(self._client.now_ns())
-            await self._set_marks(bucket, _private_history.NAME, until_now)
-            await self._set_mark(bucket.directory, _tag_readers.NAME, b"")
+            until_now = private_history.encode(self._client.now_ns())
+            await self._set_marks(bucket, private_history.NAME, until_now)
+            await self._set_mark(bucket.directory, tag_readers.NAME, b"")
 
     async def _purge(self, bucket: Bucket) -> None:
         made = bucket.directory, bucket.created_ns

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from dfs.http.connection import Pieces
+from dfs.net.http.connection import Pieces
 from dfs.runtime import Buffer
 
 BLOCK_BYTES = 16

@@ -18,7 +18,7 @@ from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Record
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
-from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
 
 HEADER = "x-amz-storage-class"

@@ -12,16 +12,16 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from dfs.client import Client, _services
+from dfs.client import Client, services
 from dfs.errors import KEY_WITHHELD, Failure
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.cipher import NAMELESS
 from dfs.gateway.s3.store.key_ids import DataKey, KeyIds
-from dfs.kms.cache import KeyCache
-from dfs.kms.settings import path_in
 from dfs.messages.kms import FAILING_MAX, REPORT_S, GatewayKeys, KeyState
-from dfs.periodic import Periodic
+from dfs.net.kms.cache import KeyCache
+from dfs.net.kms.settings import path_in
 from dfs.runtime import Env
+from dfs.tasks.periodic import Periodic
 
 _DEFAULT_IDS = (NAMELESS, f"alias/{NAMELESS}")  # Amazon's names for "no key in particular"
 
@@ -32,7 +32,7 @@ class DataKeys:
     def __init__(self, env: Env, client: Client) -> None:
         self._client = client
         self._ids = KeyIds(env, client)
-        self.cache = KeyCache(env, path_in(_services.own_config(client)))
+        self.cache = KeyCache(env, path_in(services.own_config(client)))
         following = Periodic(
             env,
             "kms-keys",
@@ -80,7 +80,7 @@ class DataKeys:
             failing = tuple(_failing_ids(self.cache.states(), stored))[:FAILING_MAX]
             gateway = f"S3 gateway {os.uname().nodename} (pid {os.getpid()})"
             report = GatewayKeys(self._client.session, gateway, failing)
-            await _services.report_to_own_leader(self._client, report)
+            await services.report_to_own_leader(self._client, report)
 
 
 def _failing_ids(states: Iterator[KeyState], stored: Mapping[str, DataKey]) -> Iterator[KeyState]:

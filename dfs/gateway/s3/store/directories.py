@@ -16,12 +16,12 @@ from dfs.client import Client
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.user_files import is_errno
 from dfs.gateway.s3.auth.mount_access import WRITES
-from dfs.gateway.s3.store import _encrypting
+from dfs.gateway.s3.store import encrypting
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Record
 from dfs.messages.common import Attributes
-from dfs.namespace.paths import HIDDEN
+from dfs.rules.namespace.paths import HIDDEN
 
 
 async def above(files: Files, bucket: int, names: list[bytes]) -> int:
@@ -69,7 +69,7 @@ async def _make(files: Files, at: int, name: bytes, top: Attributes) -> None:
         if is_owners and made.uid != top.uid:
             await files.give(made.inode, top.uid, top.gid)
         await files.set_record(made.inode, Record(implicit=True).encode())
-        await _encrypting.inherit(files, at, made.inode)
+        await encrypting.inherit(files, at, made.inode)
         await files.show(at, hidden, name)
     except Failure as failure:
         with files.clearing_up():

@@ -8,7 +8,7 @@ They are below `/.dfs-s3`, which only root may enter:
     events/TIME…         changes of which webhooks have to be notified
     webhooks/NAME        a webhook
     keys/KEY             an access key (`keys`)
-    keys/limited-KEY, key-limits/KEY    a key with limits (`_key_ring`)
+    keys/limited-KEY, key-limits/KEY    a key with limits (`key_ring`)
     users/UID            the name that is shown for a user; an account's is copied (`accounts`)
     buckets/NAME/settings    a bucket (`buckets`)
     buckets/NAME/uploads/ID/…    a multipart upload (`uploads`)

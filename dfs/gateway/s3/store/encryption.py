@@ -20,8 +20,8 @@ from typing import Any
 from dfs.gateway.s3 import checksums, xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store._encrypting import CONFIGURATION as CONFIGURATION
 from dfs.gateway.s3.store.cipher import CUSTOMER, NAMED, NAMELESS, OURS, Sealed, Sealer, Secret
+from dfs.gateway.s3.store.encrypting import CONFIGURATION as CONFIGURATION
 
 HEADER = "x-amz-server-side-encryption"
 KEY_ID = f"{HEADER}-aws-kms-key-id"

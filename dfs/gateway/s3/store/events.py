@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 
 import msgspec
 
-from dfs.gateway.s3 import _elements, xml
+from dfs.gateway.s3 import elements, xml
 from dfs.gateway.s3.auth.keys import canonical_id
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.times import iso_time
@@ -72,7 +72,7 @@ def configuration_in(body: bytes) -> dict[str, Any]:
     for number, (kind, rule) in enumerate(rules, 1):
         if not isinstance(rule, dict):
             raise S3Error("MalformedXML", f"a {kind} has an Event and a {_TARGETS[kind]}")
-        _elements.check(kind, rule)
+        elements.check(kind, rule)
         rule["Id"] = rule.get("Id") or f"rule-{number}"
         if not str(rule.get(_TARGETS[kind], "")).startswith(ARN):
             raise S3Error("InvalidArgument", f"a {_TARGETS[kind]} is {ARN}NAME of a webhook")

@@ -11,15 +11,15 @@ from dfs.client.shards.isolation import is_away, one_request
 from dfs.client.shards.moves import MOVES
 from dfs.errors import Failure
 from dfs.files import leftovers
-from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Holder, Turn
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.api.removal_calls import remove
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import lifecycle
-from dfs.gateway.s3.store._access_settings import lifecycle_caller
+from dfs.gateway.s3.store.access_settings import lifecycle_caller
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.directories import remove_if_made
@@ -29,11 +29,11 @@ from dfs.gateway.s3.store.lifecycle import Rule
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.store.walk import Walk
-from dfs.http.connection import Request
 from dfs.messages.common import ROOT
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.queries import Listed
-from dfs.periodic import Periodic
+from dfs.net.http.connection import Request
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.queries import Listed
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,6 @@ import errno
 import stat
 from collections.abc import AsyncIterator
 
-from dfs._depth_first import DepthFirst
 from dfs.client.tree import require
 from dfs.errors import ignoring, os_failure
 from dfs.files import user_files
@@ -21,8 +20,9 @@ from dfs.files.user_files import PAGE, listed
 from dfs.gateway.s3.store import record as records
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetXattr
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
-from dfs.namespace.queries import Listed
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may
+from dfs.rules.namespace.queries import Listed
+from dfs.tasks.depth_first import DepthFirst
 
 
 class Files(user_files.Files):

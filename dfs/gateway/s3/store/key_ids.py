@@ -23,8 +23,8 @@ from msgspec.structs import replace
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
-from dfs.kms.transit import Transit
-from dfs.kms.wrapped import KEY_BYTES, WrappedKey
+from dfs.net.kms.transit import Transit
+from dfs.net.kms.wrapped import KEY_BYTES, WrappedKey
 from dfs.runtime import Env
 
 KEY_ID = re.compile(r"[A-Za-z0-9][-\w:/.+=,@]{0,199}", re.ASCII)

@@ -13,7 +13,7 @@ from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.record import Found, Lock
 from dfs.gateway.s3.times import seconds_of
-from dfs.http.connection import number_in
+from dfs.net.http.connection import number_in
 
 MODES = ("GOVERNANCE", "COMPLIANCE")
 DAY_NS = 24 * 3600 * 10**9

@@ -22,21 +22,21 @@ from functools import partial
 
 import msgspec
 
-from dfs import backoff
 from dfs.client import Client
 from dfs.errors import Code, Failure
-from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Holder, Turn
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import events
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.events import Event
 from dfs.gateway.s3.store.record import Found
-from dfs.http.connection import Request
-from dfs.http.webhook import WebhookSender
-from dfs.periodic import Periodic
+from dfs.net.http.connection import Request
+from dfs.net.http.webhook import WebhookSender
 from dfs.runtime import Env
+from dfs.tasks import backoff
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 

@@ -19,16 +19,16 @@ import msgspec
 from dfs.client import Client, OpenFile, origin
 from dfs.client.tree import require
 from dfs.errors import ChangedError, Failure, ignoring, os_failure
-from dfs.files._metadata import mode_of_duplicate
 from dfs.files.content import Content, Span, Version, whole
 from dfs.files.encrypted import BEGIN_BYTES
 from dfs.files.inheritance import take_after
+from dfs.files.metadata import mode_of_duplicate
 from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import attribute_of, is_errno, pieces, stamp_of
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import _encrypting, _versioned, directories
+from dfs.gateway.s3.store import directories, encrypting, versioned
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.classes import Classes
@@ -37,15 +37,15 @@ from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Grant, Lock, Record
 from dfs.gateway.s3.store.sections import Sections
-from dfs.http.connection import nothing
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
-from dfs.namespace import acls
-from dfs.namespace.flags import IMMUTABLE
-from dfs.namespace.permissions import READ, WRITE, may
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import when_restored
+from dfs.net.http.connection import nothing
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.flags import IMMUTABLE
+from dfs.rules.namespace.permissions import READ, WRITE, may
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import when_restored
 from dfs.runtime import Buffer, Env
 
 MODE = 0o644
@@ -343,9 +343,9 @@ class Objects:
     async def _name(self, files: Files, bucket: Bucket, new: Found, rules: Rules) -> Found:
         name = (names := split(new.key)[0])[-1]
         if bucket.keeps_versions:
-            await _versioned.mark_path(files, bucket.directory, names)
+            await versioned.mark_path(files, bucket.directory, names)
         if new.record.sealed is None:  # such as an old version that comes back
-            await _encrypting.inherit(files, new.directory, new.attributes.inode)
+            await encrypting.inherit(files, new.directory, new.attributes.inode)
         named = Found(new.key, new.directory, name, new.attributes, new.record, new.promotions)
         if rules.like is not None:
             await take_after(files, new.attributes, rules.like, is_peoples=bucket.as_mounted)

@@ -10,7 +10,7 @@ import re
 
 from dfs.gateway.s3.errors import S3Error
 from dfs.layout import NAME_MAX_BYTES
-from dfs.namespace.paths import HIDDEN
+from dfs.rules.namespace.paths import HIDDEN
 
 KEY_MAX_BYTES = 1024
 # A \0, or a name that is empty, . or .. between two slashes. A final / belongs to a directory's

@@ -24,8 +24,8 @@ from dfs.client import Client
 from dfs.daemon import memory_budget
 from dfs.files.encrypted import is_as_recorded
 from dfs.files.user_files import Stamp, stamp_of
-from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.mirror import version_of
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.gateway.s3.store.cipher import Sealed
 from dfs.messages.common import Attributes
 
@@ -87,7 +87,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     implicit: bool = False
     storage_class: int | None = None  # that the request has named; the file may have another now
     class_name: str = ""  # of `storage_class`, which has another number at a second site
-    bucket: str = ""  # in which `acl` and the ownership count (`_object_grants`)
+    bucket: str = ""  # in which `acl` and the ownership count (`object_grants`)
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)

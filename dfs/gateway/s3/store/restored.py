@@ -23,8 +23,8 @@ import msgspec
 
 from dfs.errors import ignoring
 from dfs.files.encrypted import BEGIN_BYTES, SAMPLE_BYTES, TEXT, is_plain
-from dfs.gateway.s3.api._fitting_headers import fitted
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.fitting_headers import fitted
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import encryption

@@ -24,8 +24,8 @@ from dfs.errors import ignoring
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.files import Files
 from dfs.messages.common import ROOT
-from dfs.namespace.flags import JUNCTION
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.flags import JUNCTION
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 BUCKETS, SETTINGS = "buckets", "settings"

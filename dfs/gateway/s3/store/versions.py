@@ -40,7 +40,7 @@ from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found, Lock, Record
 from dfs.gateway.s3.store.sections import Section, raw
 from dfs.messages.common import ROOT
-from dfs.namespace.storage_classes import key_of
+from dfs.rules.namespace.storage_classes import key_of
 from dfs.runtime import Env
 
 NULL = "null"

@@ -23,9 +23,9 @@ from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Found
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
-from dfs.namespace.flags import STAND_IN
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.queries import Listed
+from dfs.rules.namespace.flags import STAND_IN
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.queries import Listed
 
 PAGE = 1000
 SLASH = b"/"

@@ -15,12 +15,12 @@ from dfs.admin.overview import Overview, look
 from dfs.client import classes
 from dfs.client.shards.isolation import in_each_shard
 from dfs.files.documents import Documents
-from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
+from dfs.gateway.common.steady_time import SteadyTime
 from dfs.gateway.web.admin.frame import Root
 from dfs.gateway.web.pages import size_text
 from dfs.gateway.web.parts import Parts
-from dfs.periodic import Periodic
+from dfs.tasks.periodic import Periodic
 
 EVERY_S, DAY_S, DAYS = 300, 86_400, 7
 COUNTED_EVERY_S = 3600  # the leader walks through all chunks for the savings

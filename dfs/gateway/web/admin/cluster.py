@@ -6,8 +6,8 @@ from functools import partial
 
 from dfs.admin import overview, reserves, sessions
 from dfs.admin.chunkservers import find, find_disk
-from dfs.admin.shard_health import ask_shards, judge_shards
-from dfs.client import _services
+from dfs.admin.health.shard_health import ask_shards, judge_shards
+from dfs.client import services
 from dfs.client.masters.direct_queries import ask_all, leader_among
 from dfs.config import units
 from dfs.gateway.common.mirror import is_mirror
@@ -32,7 +32,7 @@ ASK_S = 3.0
 async def _health(call: Call) -> Values:
     parts = call.parts
     ask = partial(ask_all, parts.env, timeout_s=ASK_S, repair=True)
-    by_shard = await ask_shards(ask, _services.own_config(parts.client))
+    by_shard = await ask_shards(ask, services.own_config(parts.client))
     answers = by_shard.get(shard := shard_asked(call), ())
     leader, values = (
         leader_among(answers),

@@ -22,8 +22,8 @@ from dfs.gateway.web.api.schemas import time_of
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, page_for, redirect
-from dfs.http.connection import Response, number_in
 from dfs.messages.common import ROOT, Credentials
+from dfs.net.http.connection import Response, number_in
 
 PROVEN_NS = 600 * 10**9  # for so long an administrator is not asked for the password again
 PROOF, SURE = "proof", "sure"

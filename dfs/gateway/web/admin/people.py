@@ -13,9 +13,9 @@ from dfs.config import units
 from dfs.gateway.accounts.accounts import Account, Role
 from dfs.gateway.accounts.registry import is_login_name
 from dfs.gateway.accounts.team_folders import make_team_folder
-from dfs.gateway.people import handover
-from dfs.gateway.people.claims import name_stem
-from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
+from dfs.gateway.identity import handover
+from dfs.gateway.identity.claims import name_stem
+from dfs.gateway.identity.management import ENABLED, NO_SECOND_FACTOR
 from dfs.gateway.search.words import folded
 from dfs.gateway.web import authentication
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 
-from dfs.admin import mirror_health, storage_classes
-from dfs.admin._alerts import of_all_shards, remedy, what_happened
+from dfs.admin import storage_classes
+from dfs.admin.alerts import of_all_shards, remedy, what_happened
+from dfs.admin.health import mirror_health
 from dfs.client import classes, snapshots
-from dfs.client._alerts import dismiss
+from dfs.client.alerts import dismiss
 from dfs.client.shards.clients import naming_shard
 from dfs.client.tree import naming
 from dfs.config import units
@@ -19,7 +20,7 @@ from dfs.gateway.web.pages import Form
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Depth, GetMirror, MirrorStatus, PauseMirror, Role, Verify
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 
 SHOWN = 200  # snapshots
 

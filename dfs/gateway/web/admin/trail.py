@@ -11,11 +11,11 @@ from urllib.parse import urlencode
 from msgspec.structs import replace
 
 from dfs.admin import audit_settings
-from dfs.audit import reading
-from dfs.audit.records import ACTIONS, Record, path_text
 from dfs.client.origin import Origin
 from dfs.client.shards.isolation import note_missed, unless_away
 from dfs.daemon import memory_budget
+from dfs.files.audit import reading
+from dfs.files.audit.records import ACTIONS, Record, path_text
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.web.admin.frame import Action, Page, Values, admitted, number
 from dfs.gateway.web.api.schemas import time_of
@@ -23,7 +23,7 @@ from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.download import headers_for
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.pages import Form
-from dfs.http.connection import Response, number_in
+from dfs.net.http.connection import Response, number_in
 
 SHOWN, LOOK_S, FILE_BYTES = 200, 10.0, 16 << 20
 PERIODS = {"1": "Last day", "7": "Last week", "31": "Last month", "0": "Any time"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from dfs.admin import _disk_usage, usage, volumes
+from dfs.admin import disk_usage, usage, volumes
 from dfs.client import Client
 from dfs.client.shards.isolation import note_missed
 from dfs.gateway.web.admin.charts import line_chart
@@ -62,14 +62,14 @@ def _plots(count: UsageCount, names: dict[int, str], teams: dict[int, str]) -> l
 def _disks(found: UsageProgress) -> Values:
     """Return the table of what the disks are used for."""
     if found.disks is None:
-        return {"parts": [], "remarks": [_disk_usage.why_none(found)]}
-    parts = _disk_usage.parts(found.disks)
+        return {"parts": [], "remarks": [disk_usage.why_none(found)]}
+    parts = disk_usage.parts(found.disks)
     return {
         "parts": parts,
         "held_bytes": sum(one.disk_bytes for one in parts),
         "bucket_bytes": sum(one.bucket_bytes for one in parts),
-        "beside": _disk_usage.beside_parts(found.disks),
-        "remarks": _disk_usage.remarks(found.disks, now_ns=found.samples[-1].at_ns),
+        "beside": disk_usage.beside_parts(found.disks),
+        "remarks": disk_usage.remarks(found.disks, now_ns=found.samples[-1].at_ns),
     }
 
 

@@ -16,8 +16,8 @@ from dfs.gateway.web.download import send_file
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.saving import Destination, nanoseconds
 from dfs.gateway.web.zips import send_zip
-from dfs.http.connection import Body, Response
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.net.http.connection import Body, Response
+from dfs.rules.namespace.permissions import EXECUTE, READ
 
 CONTENT = API + "/content/{path*}"
 

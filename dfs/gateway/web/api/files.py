@@ -15,14 +15,15 @@ from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.history import right_to_history
 from dfs.gateway.common.rights import Node, check_name
-from dfs.gateway.web import folders, team_moves
+from dfs.gateway.web import folders
 from dfs.gateway.web.api.schemas import File, shown, time_of
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.saving import nanoseconds
+from dfs.gateway.web.sharing import team_moves
 from dfs.messages.common import Credentials
 from dfs.messages.operations import SetAttributes
-from dfs.namespace.permissions import may, owns
+from dfs.rules.namespace.permissions import may, owns
 
 LIMIT, LIMIT_MAX = 1000, 5000
 FILE = API + "/files/{file_id}"

@@ -13,10 +13,10 @@ from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.web.call import API, ID_DIGITS, Call, Route
 from dfs.gateway.web.errors import RETRY, WebError, invalid
-from dfs.gateway.web.job_runner import Run
-from dfs.gateway.web.jobs import READING, Do, Job, Order, Record
+from dfs.gateway.web.jobs.job_records import READING, Do, Job, Order, Record
+from dfs.gateway.web.jobs.job_runner import Run
 from dfs.gateway.web.zips import send_zip
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 RUNNING_MAX, OF_ONE_MAX = 32, 8  # jobs that one gateway does at a time; for one user
 WAIT_S = 1.0  # a short job has ended when it is answered

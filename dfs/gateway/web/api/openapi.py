@@ -11,7 +11,7 @@ import msgspec
 
 from dfs.gateway.web.api.schemas import Error
 from dfs.gateway.web.call import API, Call, Route
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 Json = dict[str, Any]
 

@@ -29,13 +29,13 @@ from dfs.gateway.web.call import API, DECODED, Call, Route, bytes_of
 from dfs.gateway.web.conditions import UMASKS, Privacy, SaveOptions
 from dfs.gateway.web.dav import safe_saves
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.job_steps import Work
+from dfs.gateway.web.jobs.job_steps import Work
 from dfs.gateway.web.saving import Destination
 from dfs.layout import XATTR_NAME_MAX_BYTES, XATTR_VALUE_MAX_BYTES
 from dfs.messages.operations import Keep, RemoveDirectory, RemoveXattr, SetXattr, Unlink
-from dfs.namespace.paths import base_name, parent_of
-from dfs.namespace.permissions import READ, WRITE
-from dfs.namespace.xattrs import NAMES_MAX_BYTES, USER
+from dfs.rules.namespace.paths import base_name, parent_of
+from dfs.rules.namespace.permissions import READ, WRITE
+from dfs.rules.namespace.xattrs import NAMES_MAX_BYTES, USER
 
 
 class Cluster(Struct):

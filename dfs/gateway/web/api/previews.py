@@ -15,13 +15,13 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.markdown import Document, Element
-from dfs.gateway.web.thumbnails import PICTURE_MAX_BYTES
+from dfs.gateway.web.previews.markdown import Document, Element
+from dfs.gateway.web.previews.thumbnails import PICTURE_MAX_BYTES
 from dfs.gateway.workers import extraction
 from dfs.gateway.workers.blocks import Block
 from dfs.gateway.workers.plain_text import decoded
-from dfs.http.connection import Response
-from dfs.namespace.permissions import READ
+from dfs.net.http.connection import Response
+from dfs.rules.namespace.permissions import READ
 from dfs.runtime import Buffer
 
 SIZE, SIZE_MAX = 256, 2048

@@ -18,7 +18,7 @@ from dfs.gateway.common.media_types import Kind, kind_of, type_of
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import Attributes
-from dfs.namespace.permissions import EXECUTE, READ, WRITE
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE
 
 May = Literal["read", "write", "remove", "share"]
 

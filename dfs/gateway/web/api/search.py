@@ -6,16 +6,16 @@ from datetime import datetime
 
 from msgspec import UNSET, Struct, UnsetType
 
-from dfs._search_query import KINDS
 from dfs.client import origin
 from dfs.client.shards.isolation import has_missed
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import Searcher, Wanted
-from dfs.gateway.web.api import _query_times
+from dfs.gateway.web.api import query_times
 from dfs.gateway.web.api.files import all_described
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
+from dfs.rules.search_query import KINDS
 
 FOUND, FOUND_MAX = 200, 1000
 
@@ -43,7 +43,7 @@ async def search(call: Call) -> Found:
     snippets = {str(inode): text for inode, (_, text) in found.files.items() if text}
     for inode in snippets:
         origin.note_read(int(inode), "a search's snippet")
-    since = UNSET if wanted.since_ns is None else _query_times.understood(call, "since")
+    since = UNSET if wanted.since_ns is None else query_times.understood(call, "since")
     return Found(files, found.complete and not has_missed(), snippets, found.in_contents, since)
 
 
@@ -65,7 +65,7 @@ async def _wanted(call: Call) -> Wanted:
     if query.get("owner"):
         account = await call.parts.accounts.by_name(query["owner"])
         uid = account.uid if account else -1
-    since_ns = _query_times.time_ns(call, "since") if query.get("since") else None
+    since_ns = query_times.time_ns(call, "since") if query.get("since") else None
     words = bytes_of(query.get("q", "")).decode(errors="replace")
     return Wanted(
         words, call.number("limit", FOUND, FOUND_MAX), query.get("kind", ""), since_ns, uid

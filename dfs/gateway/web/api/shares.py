@@ -18,31 +18,31 @@ from msgspec.structs import replace
 
 from dfs.client import origin
 from dfs.client.shards.isolation import has_missed, unless_away
-from dfs.crypt import marks
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts import shares as stored
-from dfs.gateway.accounts._link_terms import Terms
+from dfs.gateway.accounts.link_terms import Terms
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import GIVEN_MAX
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.media_types import Kind
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.words import folded
-from dfs.gateway.web.api._link_options import LinkOptions, changes_of
 from dfs.gateway.web.api.content import SAVING, save_options_of
 from dfs.gateway.web.api.files import described
+from dfs.gateway.web.api.link_options import LinkOptions, changes_of
 from dfs.gateway.web.api.schemas import File, text_of, time_of
 from dfs.gateway.web.authentication import origin_of
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.saving import Destination
-from dfs.gateway.web.share_rights import reached
-from dfs.http.connection import Body
-from dfs.namespace.permissions import EXECUTE, READ, WRITE
-from dfs.namespace.shard_inodes import shard_of
+from dfs.gateway.web.sharing.share_rights import reached
+from dfs.net.http.connection import Body
+from dfs.remote.crypt import marks
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE
+from dfs.rules.namespace.shard_inodes import shard_of
 
 Permission = stored.Permission
 Limit = Annotated[int, Meta(ge=1, lt=2**62)]

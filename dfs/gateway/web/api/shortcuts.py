@@ -11,7 +11,7 @@ from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.multipart import Form
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 
 async def _node(call: Call) -> Node:

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator
 
 from msgspec import Struct
 
-from dfs._depth_first import DepthFirst
 from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
 from dfs.gateway.web.api.files import FILE
 from dfs.gateway.web.call import Call, Route
-from dfs.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.tasks.depth_first import DepthFirst
 
 NAMES, NAMES_MAX, TIME_S = 100_000, 10_000_000, 30.0
 

@@ -20,7 +20,7 @@ from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.api.search import tops_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sharing.share_rights import reached
 
 FAVOURITES_MAX = 200
 RECENT, RECENT_MAX = 50, 200

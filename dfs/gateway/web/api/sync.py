@@ -24,17 +24,17 @@ from dfs.errors import Code, ignoring
 from dfs.files.documents import noting_reads
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication
-from dfs.gateway.web._private_changes import must_be_open
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, claimed_for, text_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.feed_reader import Page, permissions_of
-from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.private_changes import must_be_open
+from dfs.gateway.web.sharing.share_rights import reached
 from dfs.gateway.web.waiting import Grounds
 from dfs.messages.common import Attributes
-from dfs.namespace.permissions import EXECUTE, READ
-from dfs.namespace.shard_inodes import numbers, shard_of
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.shard_inodes import numbers, shard_of
 
 CHANGES_MAX = 1000
 WAIT_MAX_S = 60

@@ -30,9 +30,8 @@ from dfs.gateway.web.download import send_open
 from dfs.gateway.web.earlier_files import Kept
 from dfs.gateway.web.errors import WebError, not_found
 from dfs.gateway.web.folders import by_meant_name, must_be_folder
-from dfs.gateway.web.job_steps import Work
-from dfs.gateway.web.share_rights import reached
-from dfs.http.connection import Response
+from dfs.gateway.web.jobs.job_steps import Work
+from dfs.gateway.web.sharing.share_rights import reached
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.trash import (
     FindLosses,
@@ -43,7 +42,8 @@ from dfs.messages.trash import (
     LossesOf,
     PurgeLost,
 )
-from dfs.namespace.shard_inodes import numbers, shard_of
+from dfs.net.http.connection import Response
+from dfs.rules.namespace.shard_inodes import numbers, shard_of
 
 LISTED, LISTED_MAX = 1000, 5000
 LOOKED_AT_MAX = 100_000  # lost names, for one listing

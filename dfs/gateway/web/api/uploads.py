@@ -29,10 +29,10 @@ from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.conditions import Conditions, OnConflict
 from dfs.gateway.web.errors import RETRY, WebError, invalid
 from dfs.gateway.web.saving import Destination
-from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sharing.share_rights import reached
 from dfs.gateway.web.uploads import CHUNKS_MAX, Completed, Upload
-from dfs.http.connection import Body, number_in
-from dfs.namespace.permissions import READ, may
+from dfs.net.http.connection import Body, number_in
+from dfs.rules.namespace.permissions import READ, may
 from dfs.runtime import Buffer
 
 UPLOADS = f"{API}/files/upload"

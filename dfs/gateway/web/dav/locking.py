@@ -18,9 +18,9 @@ from dfs.gateway.web.dav.documents import DAV
 from dfs.gateway.web.dav.resources import Resource, find
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.name_locks import LASTS_S, Lock, Locks
-from dfs.http.connection import Response
 from dfs.messages.operations import Create
-from dfs.namespace.permissions import WRITE
+from dfs.net.http.connection import Response
+from dfs.rules.namespace.permissions import WRITE
 
 OWNER_MAX = 1000  # characters of XML
 SUPPORTED = "".join(

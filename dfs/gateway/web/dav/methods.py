@@ -18,12 +18,12 @@ from dfs.gateway.web.dav import locking, properties, resources, safe_saves, sing
 from dfs.gateway.web.dav.resources import TOP, Resource
 from dfs.gateway.web.download import TEXT, send_file
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.job_steps import Work
+from dfs.gateway.web.jobs.job_steps import Work
 from dfs.gateway.web.name_locks import LASTS_S
 from dfs.gateway.web.saving import Destination
-from dfs.gateway.web.shared_file_replacement import GAP_S
-from dfs.http.connection import PIECE_BYTES, Body, Response, number_in
-from dfs.namespace.permissions import READ
+from dfs.gateway.web.sharing.shared_file_replacement import GAP_S
+from dfs.net.http.connection import PIECE_BYTES, Body, Response, number_in
+from dfs.rules.namespace.permissions import READ
 from dfs.runtime import Buffer
 
 Method = Callable[[Call, Resource], Awaitable[Response]]

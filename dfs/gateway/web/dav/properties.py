@@ -38,10 +38,10 @@ from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.folders import must_be_folder
 from dfs.gateway.web.name_locks import Lock
 from dfs.gateway.web.saving import nanoseconds
-from dfs.http.connection import Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
-from dfs.namespace.permissions import EXECUTE, READ, WRITE
+from dfs.net.http.connection import Response
+from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE
 
 DEAD, DEAD_MAX_BYTES = b"user.dav.properties", 16 << 10
 WINDOWS_TIME = "{urn:schemas-microsoft-com:}Win32LastModifiedTime"

@@ -19,9 +19,9 @@ from dfs.gateway.common.rights import Node, check_name, spellings
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.call import Call, bytes_of
 from dfs.gateway.web.errors import RETRY, WebError, invalid, not_found
-from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sharing.share_rights import reached
 from dfs.layout import PATH_MAX_BYTES
-from dfs.namespace.permissions import EXECUTE
+from dfs.rules.namespace.permissions import EXECUTE
 
 TOP, SHARED = "/dav", b"Shared with me"
 STAGING = b".webdav-saves"

@@ -1,9 +1,9 @@
 """Lets a file that a program saves in several requests stay the same file to its users.
 
 Office programs PUT under another name and MOVE that over the old file. Some move the old file away
-first, or delete it. `dfs.namespace.saves` says which such sequences are saves. The new file then
-takes over owner, permissions, attributes, identity and versions, but only if the mover has made it
-and may write the old one. Otherwise he could rename a secret into a file of his own.
+first, or delete it. `dfs.rules.namespace.saves` says which such sequences are saves. The new file
+then takes over owner, permissions, attributes, identity and versions, but only if the mover has
+made it and may write the old one. Otherwise he could rename a secret into a file of his own.
 
 A folder's attribute `VACATED` has the names that files were last moved from or deleted at, as JSON.
 """
@@ -24,15 +24,15 @@ from dfs.files.user_files import CHANGE, attribute_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
-from dfs.gateway.web.share_rights import reached
-from dfs.gateway.web.shared_file_replacement import GAP_NS
+from dfs.gateway.web.sharing.share_rights import reached
+from dfs.gateway.web.sharing.shared_file_replacement import GAP_NS
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.identities import FileIdentity
 from dfs.messages.operations import SetXattr
 from dfs.messages.trash import BringBack, ListLost, LostNames, PurgeLost
-from dfs.namespace import saves
-from dfs.namespace._vacated import VACATED
-from dfs.namespace.permissions import READ, WRITE
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.permissions import READ, WRITE
+from dfs.rules.namespace.vacated import VACATED
 
 VACATED_KEPT = 8
 NEW_NS = saves.NEW_NS

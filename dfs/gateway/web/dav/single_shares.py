@@ -21,13 +21,13 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.dav import safe_saves
 from dfs.gateway.web.dav.resources import STAGING, Resource, home_of, shared, staging_of
-from dfs.gateway.web.job_steps import Work
+from dfs.gateway.web.jobs.job_steps import Work
 from dfs.messages.common import ROOT
 from dfs.messages.trash import SetKeep
-from dfs.namespace import saves
-from dfs.namespace.permissions import WRITE
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of, when_restored
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.permissions import WRITE
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of, when_restored
 
 
 def is_single_share(resource: Resource) -> bool:

@@ -43,9 +43,9 @@ from dfs.gateway.web.editing.operations import Step
 from dfs.gateway.web.errors import RETRY, WebError, invalid
 from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
-from dfs.namespace import saves
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import READ, WRITE
+from dfs.rules.namespace import saves
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import READ, WRITE
 
 LOOK_S, WAIT_S = 0.1, 20
 PRESENT_NS = 20 * 10**9  # how often a page is noted as open

@@ -27,7 +27,7 @@ from dfs.files.user_files import Files, Stamp
 from dfs.gateway.web.editing.operations import Operation, Step, applied, end_of, moved, transformed
 from dfs.gateway.workers.plain_text import encoding_of
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 TEXT_MAX_BYTES = 1 << 20

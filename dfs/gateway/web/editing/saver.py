@@ -54,10 +54,10 @@ from dfs.gateway.web.parts import Parts
 from dfs.gateway.web.saving import Destination
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Keep
-from dfs.namespace.permissions import READ
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of
-from dfs.periodic import Periodic
+from dfs.rules.namespace.permissions import READ
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of
+from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
 

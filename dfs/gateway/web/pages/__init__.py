@@ -16,7 +16,7 @@ from dfs.gateway.web.assets import PAGE_POLICY, static_url
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.download import UNPRINTABLE
 from dfs.gateway.web.errors import invalid
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 FORM_MAX_BYTES, FIELDS_MAX = 32 << 10, 20
 NEEDS_HTTPS = "Your browser keeps the login only with HTTPS. Open this page with https://."

@@ -22,14 +22,14 @@ from dfs.gateway.accounts import second_factor
 from dfs.gateway.accounts import tokens as stored_tokens
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web import authentication, errors
-from dfs.gateway.web.api import _s3_keys, credentials, people
+from dfs.gateway.web.api import credentials, people, s3_keys
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, page_for, provider_login, redirect
 from dfs.gateway.web.pages.login import new_password
-from dfs.http.connection import Response
-from dfs.sync.messages import device_code
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol.messages import device_code
 
 Action = Callable[[Call, Form], Awaitable[Response]]
 
@@ -74,7 +74,7 @@ async def _page(
         sessions=(await credentials.list_sessions(call)).sessions,
         devices=[token for token in tokens if token.is_device],
         tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
-        s3=await _s3_keys.list_s3_keys(call),
+        s3=await s3_keys.list_s3_keys(call),
         days=_DAYS,
         form=refused or Form(),
         providers=await providers.for_logins(),
@@ -190,7 +190,7 @@ def _expiry(call: Call, form: Form) -> datetime | None:
 
 
 async def _make_s3_key(call: Call, form: Form) -> Response:
-    wanted = _s3_keys.NewS3Key(
+    wanted = s3_keys.NewS3Key(
         label=" ".join(form["label"].split()),
         buckets=form["buckets"].replace(",", " ").split(),
         read_only=form["access"] != "write",
@@ -199,11 +199,11 @@ async def _make_s3_key(call: Call, form: Form) -> Response:
     )
     if not wanted.label:
         raise invalid("The key lacks a label.", "Fill in the form.")
-    return await _page(call, made_key=await _s3_keys.make_s3_key(call, wanted))
+    return await _page(call, made_key=await s3_keys.make_s3_key(call, wanted))
 
 
 async def _end_s3_key(call: Call, _form: Form) -> Response:
-    await _s3_keys.end_s3_key(call)
+    await s3_keys.end_s3_key(call)
     return redirect("/account?done=key")
 
 

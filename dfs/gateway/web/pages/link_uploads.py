@@ -18,7 +18,7 @@ from dfs.gateway.web.call import Call, bytes_of
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.saving import Destination
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 
 async def receive(call: Call, share: Share, folder: Node) -> Response:

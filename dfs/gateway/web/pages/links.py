@@ -17,7 +17,7 @@ from dfs.client import origin
 from dfs.errors import Failure, os_failure
 from dfs.files.encrypted import EncryptedError
 from dfs.files.user_files import is_errno
-from dfs.gateway.accounts._link_terms import ExhaustedError
+from dfs.gateway.accounts.link_terms import ExhaustedError
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node
@@ -29,15 +29,15 @@ from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import (
     NEEDS_HTTPS,
-    _link_downloads,
     form_of,
+    link_downloads,
     link_uploads,
     page_for,
     redirect,
     size_text,
 )
-from dfs.http.connection import Response, number_in
-from dfs.namespace.permissions import READ
+from dfs.net.http.connection import Response, number_in
+from dfs.rules.namespace.permissions import READ
 
 COOKIE, LOCAL_COOKIE = "__Secure-dfs-link", "dfs-link"
 COOKIE_S = 12 * 3600
@@ -85,8 +85,8 @@ async def _answer(call: Call) -> Response:
     terms = await call.parts.shares.terms_in_force(share)
     if terms is None:
         raise os_failure(errno.ENOENT)
-    terms = await _link_downloads.within_cache_limit(call, terms)
-    await _link_downloads.admit(call, share, terms)
+    terms = await link_downloads.within_cache_limit(call, terms)
+    await link_downloads.admit(call, share, terms)
     if call.request.method == "POST":
         return await _unlock(call, share)
     is_upload = call.request.method == "PUT"
@@ -118,8 +118,8 @@ async def _answer(call: Call) -> Response:
     if await EncryptedFolders(call.parts.client).cover(ancestry[-1]):
         raise os_failure(errno.ENOENT)  # its wrapped key would let strangers try passphrases
     if call.request.query.keys() & {"download", "inline"}:
-        response = await _link_downloads.send(call, share, terms, ancestry[-1])
-        return _link_downloads.allow_caching(call, share, terms, response)
+        response = await link_downloads.send(call, share, terms, ancestry[-1])
+        return link_downloads.allow_caching(call, share, terms, response)
     if terms.is_exhausted:
         raise ExhaustedError
     has_previews = not terms.max_downloads  # they would show pictures without counting
@@ -127,7 +127,7 @@ async def _answer(call: Call) -> Response:
         if not has_previews:
             raise WebError(403, "forbidden", "This link has no previews.", "Download the file.")
         response = await previews.send_thumbnail(call, ancestry[-1])
-        return _link_downloads.allow_caching(call, share, terms, response)
+        return link_downloads.allow_caching(call, share, terms, response)
     return await _page(call, share, ancestry, has_previews=has_previews)
 
 

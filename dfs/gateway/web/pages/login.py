@@ -16,12 +16,12 @@ from dfs.gateway.accounts import passwords
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.invitations import LASTS_NS
 from dfs.gateway.accounts.sessions import name_of
-from dfs.gateway.people.providers import Provider
+from dfs.gateway.identity.providers import Provider
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import NEEDS_HTTPS, Form, form_of, page_for, redirect
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 log = logging.getLogger(__name__)
 

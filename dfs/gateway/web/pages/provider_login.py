@@ -13,16 +13,16 @@ from contextlib import suppress
 
 import msgspec
 
-from dfs.client import _services
+from dfs.client import services
 from dfs.errors import Code, Failure
-from dfs.gateway.people.claims import Claims
-from dfs.gateway.people.open_id import Attempt, RefusedError
-from dfs.gateway.people.providers import Provider
+from dfs.gateway.identity.claims import Claims
+from dfs.gateway.identity.open_id import Attempt, RefusedError
+from dfs.gateway.identity.providers import Provider
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import login, page_for, redirect
-from dfs.http.connection import Response
+from dfs.net.http.connection import Response
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ def _signature(key: bytes, text: str) -> str:
 
 def _pending(call: Call) -> _Pending | None:
     text, _, given = authentication.cookie_in(call.request, COOKIE, LOCAL_COOKIE).partition(".")
-    signatures = (_signature(key, text) for key in _services.cluster_keys(call.parts.client))
+    signatures = (_signature(key, text) for key in services.cluster_keys(call.parts.client))
     if given.isascii() and any(hmac.compare_digest(one, given) for one in signatures):
         with suppress(msgspec.DecodeError):
             found = msgspec.msgpack.decode(base64.urlsafe_b64decode(text), type=_Pending)
@@ -96,7 +96,7 @@ async def _send_away(
     ends_ns = call.began_ns + PENDING_S * 10**9
     pending = _Pending(provider.name, attempt, next, prompt, uid, ends_ns, proven_subject)
     text = base64.urlsafe_b64encode(msgspec.msgpack.encode(pending)).decode()
-    value = f"{text}.{_signature(_services.cluster_keys(parts.client)[0], text)}"
+    value = f"{text}.{_signature(services.cluster_keys(parts.client)[0], text)}"
     is_local = authentication.is_local(call.request)
     pair = f"{LOCAL_COOKIE}={value}" if is_local else f"{COOKIE}={value}; Secure"
     terms = f"HttpOnly; SameSite=Lax; Path=/; Max-Age={PENDING_S}"

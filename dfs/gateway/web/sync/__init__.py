@@ -1,1 +1,1 @@
-"""The gateway's side of the sync protocol (`dfs.sync.messages`)."""
+"""The gateway's side of the sync protocol (`dfs.remote.sync_protocol.messages`)."""

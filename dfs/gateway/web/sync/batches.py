@@ -15,26 +15,24 @@ from itertools import groupby
 import trio
 from msgspec.structs import replace
 
-from dfs.chunk.checksums import checksum
-from dfs.client import _services
+from dfs.client import services
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
 from dfs.files.user_files import CHANGE, attribute_of, stamp_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
-from dfs.gateway.web import team_moves
 from dfs.gateway.web.api import uploads
 from dfs.gateway.web.api.files import mover
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.job_steps import item_of, must_have_no_volume
+from dfs.gateway.web.jobs.job_steps import item_of, must_have_no_volume
 from dfs.gateway.web.saving import MODE, Destination
-from dfs.gateway.web.sync import _crossings, originals
+from dfs.gateway.web.sharing import team_moves
+from dfs.gateway.web.sync import crossings, originals
 from dfs.gateway.web.sync.contents import outline_of
 from dfs.gateway.web.sync.copy_moves import move_by_copy
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
-from dfs.http.connection import Response
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import (
@@ -45,15 +43,17 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace import acls
-from dfs.namespace._copies import for_another_group
-from dfs.namespace.contents import FIRST_CONTENTS_VERSION
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.permissions import in_group, owns
-from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of
-from dfs.sync import messages
-from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
+from dfs.remote.sync_protocol.messages import MakeFolder, Move, Remove, Result, Save, Touch
+from dfs.rules.chunk.checksums import checksum
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.contents import FIRST_CONTENTS_VERSION
+from dfs.rules.namespace.copies import for_another_group
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.permissions import in_group, owns
+from dfs.rules.namespace.shard_inodes import shard_of
+from dfs.rules.namespace.storage_classes import key_of
 
 CHANGES_PER_YIELD = 32  # other requests wait some milliseconds, and the masters get fewer commits
 
@@ -121,7 +121,7 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
     encrypted_class = await originals.encrypted_class(scope, save)
     is_plain = _is_new_and_plain(save) and not (encrypted_class or save.revives)
     is_plain = is_plain and not key_of(folder.attributes.storage_class)
-    if is_plain and _services.stores_small_files(call.parts.client, save.folder):
+    if is_plain and services.stores_small_files(call.parts.client, save.folder):
         await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []
@@ -323,7 +323,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
     await scope.call.require_removable(node)
-    xattrs = await _crossings.xattrs_of(scope, node) if remove.moved_to else {}
+    xattrs = await crossings.xattrs_of(scope, node) if remove.moved_to else {}
     if node.is_folder:
         must_have_no_volume([item_of(node)])
         await _clear_hidden(scope, node.inode)
@@ -334,7 +334,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     else:
         await scope.root.perform(Unlink(remove.folder, remove.name, remover, remove.version, keep))
     if remove.moved_to is not None:
-        await _crossings.follow(scope, node, remove.moved_to, xattrs)
+        await crossings.follow(scope, node, remove.moved_to, xattrs)
 
 
 async def _clear_hidden(scope: Scope, folder: int) -> None:

@@ -1,6 +1,6 @@
 """The files whose removal a person has confirmed on one device, for their other devices.
 
-`confirmed-removals/UID` has them (`dfs.gateway.web._confirmed_ids`).
+`confirmed-removals/UID` has them (`dfs.gateway.web.confirmed_ids`).
 """
 
 from __future__ import annotations
@@ -8,17 +8,17 @@ from __future__ import annotations
 import errno
 
 from dfs.errors import os_failure
-from dfs.gateway.web import _confirmed_ids
+from dfs.gateway.web import confirmed_ids
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.sync.scope import answer, body_of
-from dfs.http.connection import Response
-from dfs.sync import messages
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
 
 
 async def confirm(call: Call) -> Response:
     name, parts = _document_name(call), call.parts
     ids = (await body_of(call, messages.Removals)).ids
-    await _confirmed_ids.add(parts.confirmed_removals, name, ids, parts.client.now_ns())
+    await confirmed_ids.add(parts.confirmed_removals, name, ids, parts.client.now_ns())
     return answer(None)
 
 
@@ -27,8 +27,8 @@ async def confirmed(call: Call) -> Response:
     name, parts = _document_name(call), call.parts
     ids = (await body_of(call, messages.Removals)).ids
     own = await parts.confirmed_removals.read(name) or []
-    rewound = await _confirmed_ids.of_rewinds(parts.client).read(_confirmed_ids.ALL) or []
-    return answer(_confirmed_ids.among(ids, own + rewound, parts.client.now_ns()))
+    rewound = await confirmed_ids.of_rewinds(parts.client).read(confirmed_ids.ALL) or []
+    return answer(confirmed_ids.among(ids, own + rewound, parts.client.now_ns()))
 
 
 def _document_name(call: Call) -> str:

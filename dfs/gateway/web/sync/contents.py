@@ -11,7 +11,7 @@ import hashlib
 import stat
 from collections.abc import AsyncIterator
 
-from dfs.client import OpenFile, _services, origin
+from dfs.client import OpenFile, origin, services
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading
@@ -25,13 +25,13 @@ from dfs.gateway.web.saving import Destination
 from dfs.gateway.web.sync import originals
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.uploads import Upload
-from dfs.http.connection import Response
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
-from dfs.namespace.permissions import READ
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import deltas, messages
+from dfs.remote.sync_protocol.messages import DATA_MAX_BYTES, FETCHED_MAX_BYTES, Fetched, Outlined
+from dfs.rules.namespace.permissions import READ
 from dfs.runtime import Buffer
-from dfs.sync import deltas, messages
-from dfs.sync.messages import DATA_MAX_BYTES, FETCHED_MAX_BYTES, Fetched, Outlined
 
 CUT_MAX_BYTES = 256 << 20  # into segments, for one request
 UNNAMED = b"upload"  # a batch says which name an upload gets
@@ -65,7 +65,7 @@ async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, by
     origin.note_read(found.inode)
     cached = client.known_contents(found.inode, found.data_version)
     # Without an extended attribute, S3 has not encrypted it.
-    if cached is not None and _services.lacks_xattrs(client, found.inode):
+    if cached is not None and services.lacks_xattrs(client, found.inode):
         return described(node), cached
     async with scope.reading(node) as file:
         return described(node), await _read(file, 0, found.size_bytes)

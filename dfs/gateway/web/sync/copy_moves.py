@@ -14,11 +14,11 @@ from dfs.errors import ignoring, os_failure
 from dfs.files import trees
 from dfs.files.user_files import stamp_of
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web import team_moves
-from dfs.gateway.web.job_steps import Work, item_of
+from dfs.gateway.web.jobs.job_steps import Work, item_of
+from dfs.gateway.web.sharing import team_moves
 from dfs.gateway.web.sync.scope import Scope, described
 from dfs.messages.common import Attributes
-from dfs.sync.messages import Move, Result
+from dfs.remote.sync_protocol.messages import Move, Result
 
 NAMES_MAX = 2000
 SIZE_MAX_BYTES = 4 << 30

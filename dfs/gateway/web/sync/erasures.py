@@ -8,8 +8,8 @@ from __future__ import annotations
 from dfs.client.shards.erasures import erased_among
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.sync.scope import answer, body_of
-from dfs.http.connection import Response
-from dfs.sync import messages
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
 
 
 async def erased(call: Call) -> Response:

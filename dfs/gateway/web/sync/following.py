@@ -26,20 +26,20 @@ from dfs.gateway.common.encrypted_folders import EncryptedFolders, is_marked
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
-from dfs.gateway.web._private_changes import must_be_open
 from dfs.gateway.web.api.sync import as_too_old, too_old
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.feed_reader import Page
+from dfs.gateway.web.private_changes import must_be_open
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.sync.stamps import other_history
 from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
 from dfs.gateway.web.sync.waits import parsed_cursor, wait, watch
-from dfs.http.connection import Response
 from dfs.messages.trash import How, ListLost, LostNames
-from dfs.namespace.permissions import READ
-from dfs.namespace.shard_inodes import numbers, shard_of
-from dfs.sync import messages
-from dfs.sync.messages import Entry, Listing
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
+from dfs.remote.sync_protocol.messages import Entry, Listing
+from dfs.rules.namespace.permissions import READ
+from dfs.rules.namespace.shard_inodes import numbers, shard_of
 
 ENTRIES_MAX = 5000  # in one answer
 VERSIONS_MAX = 100  # of one file

@@ -13,9 +13,9 @@ from dfs.errors import Code, ignoring
 from dfs.gateway.common.history import History
 from dfs.gateway.web.sync.scope import Scope
 from dfs.messages.common import Attributes
-from dfs.namespace.permissions import READ, WRITE
-from dfs.namespace.shard_inodes import shard_of
-from dfs.sync.messages import BeginUpload, File, Save
+from dfs.remote.sync_protocol.messages import BeginUpload, File, Save
+from dfs.rules.namespace.permissions import READ, WRITE
+from dfs.rules.namespace.shard_inodes import shard_of
 
 
 async def removed_file(scope: Scope, wanted: File) -> Attributes | None:

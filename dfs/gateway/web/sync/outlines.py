@@ -1,4 +1,4 @@
-"""Computes and caches the sums and the tables of runs of large files (`dfs.sync.deltas`).
+"""Computes and caches the sums and the tables of runs of large files (`dfs.remote.sync_protocol.deltas`).
 
 One request works for `WORK_S` at most, and the next one goes on from there. An entry counts only
 within one session of the gateway: after a restore of the masters, versions are used again.
@@ -11,15 +11,15 @@ from dataclasses import dataclass, field
 
 import trio
 
+from dfs.caches.lru import LruCache
 from dfs.client import Client, OpenFile
 from dfs.errors import os_failure
 from dfs.files.content import claim_reading
 from dfs.files.user_files import READ_BYTES
-from dfs.lru import LruCache
 from dfs.messages.common import Attributes
+from dfs.remote.sync_protocol.deltas import Outliner
+from dfs.remote.sync_protocol.messages import Outlined
 from dfs.runtime import Env
-from dfs.sync.deltas import Outliner
-from dfs.sync.messages import Outlined
 
 WORK_S = 10.0
 KEPT_BYTES = 32 << 20

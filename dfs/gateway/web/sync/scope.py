@@ -24,14 +24,14 @@ from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import must_be_folder
-from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.sharing.share_rights import reached
 from dfs.gateway.web.sync.stamps import Stamped, maker_of, stamped
-from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
-from dfs.namespace import acls
-from dfs.namespace.permissions import EXECUTE, READ
-from dfs.namespace.shard_inodes import shard_of
-from dfs.sync import messages
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
+from dfs.rules.namespace import acls
+from dfs.rules.namespace.permissions import EXECUTE, READ
+from dfs.rules.namespace.shard_inodes import shard_of
 
 T = TypeVar("T")
 

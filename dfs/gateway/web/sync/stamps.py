@@ -36,9 +36,9 @@ from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.sync.stamps_of_shards import NUMBER, SHARDS, Find, OtherStamps
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
-from dfs.namespace.paths import HIDDEN
-from dfs.namespace.shard_inodes import shard_of
-from dfs.sync.messages import Stamp
+from dfs.remote.sync_protocol.messages import Stamp
+from dfs.rules.namespace.paths import HIDDEN
+from dfs.rules.namespace.shard_inodes import shard_of
 
 FOLDER = HIDDEN, b"drives"
 MADE = b"user.dfs.made"

@@ -17,7 +17,7 @@ from dfs.client.shards.isolation import or_unavailable
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
-from dfs.namespace.shard_inodes import numbers
+from dfs.rules.namespace.shard_inodes import numbers
 
 NUMBER, SHARDS = b"user.dfs.stamp", b"user.dfs.shards"
 UNKNOWN = -1  # as a count of repairs

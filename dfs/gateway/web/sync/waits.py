@@ -17,7 +17,7 @@ from itertools import pairwise
 
 import msgspec
 
-from dfs.client import _services
+from dfs.client import services
 from dfs.client.feed import Positions, positions_in, positions_text
 from dfs.client.shards.isolation import one_request
 from dfs.errors import Code, Failure, ignoring
@@ -27,9 +27,9 @@ from dfs.gateway.web.api.sync import as_too_old, grounds_of, must_be_known
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError, internal, invalid, logged
 from dfs.gateway.web.sync.scope import Scope, answer, body_of
-from dfs.http.connection import Response
-from dfs.namespace.shard_inodes import shard_of
-from dfs.sync import messages
+from dfs.net.http.connection import Response
+from dfs.remote.sync_protocol import messages
+from dfs.rules.namespace.shard_inodes import shard_of
 
 log = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ class _Poll:
         must_be_source(client)
         must_be_known(call, self._positions)
         shard = client.known_client(self.scope.top.inode)
-        has_leases = _services.has_valid_leases(client, self.scope.top.inode)
+        has_leases = services.has_valid_leases(client, self.scope.top.inode)
         if looks_up or self._is_in_doubt or is_mirror(shard) or not has_leases:
             self.scope = await Scope.for_waiting(call, self.scope.top.inode)
             self._junctions = await _junctions_above(self.scope)

@@ -1,0 +1,1 @@
+"""The chunkserver's exchange with the leading master: registration, reports and commands."""

@@ -1,0 +1,1 @@
+"""Special reads: of several chunks at once, from the same machine, and of checksums alone."""

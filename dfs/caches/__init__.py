@@ -1,0 +1,1 @@
+"""Bounded caches in memory, for any kind of value."""

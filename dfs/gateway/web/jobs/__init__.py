@@ -1,0 +1,1 @@
+"""Copies, moves, removals and restores that take too long for one request."""

@@ -1,0 +1,1 @@
+"""Thumbnails and rendered Markdown. Users' files are parsed only in confined worker processes."""

@@ -1,0 +1,1 @@
+"""Detects ransomware and other mass damage, alike for masters and sync clients."""

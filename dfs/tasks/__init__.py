@@ -1,0 +1,1 @@
+"""Ways to run work, whatever it is: periodically, in parallel, over a tree, or with retries."""

@@ -1,0 +1,1 @@
+"""The programs that send requests to a mount: their credentials, and whether they are dying."""

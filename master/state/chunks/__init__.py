@@ -1,0 +1,1 @@
+"""Which chunks files have, where their replicas are, and which chunkservers exist."""

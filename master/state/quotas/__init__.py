@@ -1,0 +1,1 @@
+"""Quotas: their limits, their use, and renames between them."""

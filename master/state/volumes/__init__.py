@@ -1,0 +1,1 @@
+"""How the namespace is divided: volumes, the credentials that are confined to them, and shards."""
