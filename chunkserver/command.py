@@ -1,7 +1,5 @@
 """`dfs chunkserver`: run one chunkserver. A wrong configuration gives one line and exit code 2."""
 
-from __future__ import annotations
-
 import sys
 
 import click

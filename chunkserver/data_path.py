@@ -9,12 +9,10 @@ A write that is not forwarded needs no task if its chunk is idle and its disk is
 within one step of the event loop, so nothing can come between its checks and its effect.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -60,7 +58,6 @@ from dfs.runtime import Buffer, Env
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _SLOW_WRITE_S = 0.2  # a reason for the leader to test the link
 _SLOW_PEERS_S, _REWRITTEN_S = 2.0, 30.0  # for how long these are reported
@@ -158,7 +155,7 @@ class DataPath:
             await self._store.sync(handle)
         return answer
 
-    async def _admitted(self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
+    async def _admitted[T](self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
         self.waiting.begin(turn, request)
         try:
             return await change
@@ -245,7 +242,7 @@ class DataPath:
         turn = self._store.turns.enter(message.handle)
         return self._tracked(request, turn, self._sync_in_turn(message, turn))
 
-    async def _tracked(self, request: Request, turn: Turn, work: Awaitable[T]) -> T:
+    async def _tracked[T](self, request: Request, turn: Turn, work: Awaitable[T]) -> T:
         self.waiting.begin(turn, request)
         try:
             return await work

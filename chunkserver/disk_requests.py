@@ -9,8 +9,6 @@
   its source tells writers to wait instead. The leader sees to members that fail the resync.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Counters of the data path. `chunkserver.metrics` reads them."""
 
-from __future__ import annotations
-
 from dfs.daemon.metrics.instruments import TimingsByName
 
 

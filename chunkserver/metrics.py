@@ -1,10 +1,7 @@
 """A chunkserver's metrics and readiness. They are collected when somebody asks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from prometheus_client.core import Metric
 
@@ -23,7 +20,6 @@ from dfs.runtime import Env
 
 SCRUB_STATES = ("running", "waiting", "paused", "off", "failed")
 
-D = TypeVar("D", DataDir, DiskScrub)
 Scrub = Callable[[], Sequence[DiskScrub]]
 
 
@@ -190,7 +186,9 @@ class ChunkserverMetrics:
         yield each("quarantined_bytes", "Their size.", lambda d: d.quarantined_bytes)
 
 
-def _by_disk(disks: Sequence[D], name: str, about: str, value: Callable[[D], Number]) -> Metric:
+def _by_disk[D: (DataDir, DiskScrub)](
+    disks: Sequence[D], name: str, about: str, value: Callable[[D], Number]
+) -> Metric:
     return gauge(f"dfs_chunkserver_{name}", about, {d.path: value(d) for d in disks}, ("disk",))
 
 

@@ -4,8 +4,6 @@
 server stops answering, and syncs as much as it can in a limited time.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import Any

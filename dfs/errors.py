@@ -6,8 +6,6 @@ are handled by the same `except`. Programming errors are ordinary Python excepti
 task or the process in which they occur.
 """
 
-from __future__ import annotations
-
 import enum
 import errno as errnos
 import os

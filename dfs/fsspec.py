@@ -9,8 +9,6 @@ appear whole when they are closed, and their missing directories are made.
 files. They replace those of fsspec's generic methods that pass over errors or remove too much.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import functools

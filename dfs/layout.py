@@ -5,8 +5,6 @@ the byte i * CHUNK_BYTES. A chunk that was never written does not exist, and rea
 checksum covers one block. These numbers are part of the on-disk format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 BLOCK_BYTES = 64 * 1024

@@ -4,11 +4,9 @@
 which the handlers are tested without a cluster. Every method may raise `dfs.errors.Failure`.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable, Collection
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import trio
 
@@ -22,8 +20,6 @@ from dfs.messages.locks import ENDLESS, Lock, LockKind
 from dfs.messages.metadata import Answer, DirectoryPage, FsInfo
 from dfs.messages.operations import Create, Operation, SetAttributes
 from dfs.runtime import Buffer
-
-T = TypeVar("T")
 
 
 class BackendFile(Protocol):
@@ -241,7 +237,7 @@ class Backend(Protocol):
         """The figures of the file system, or of the quota that the inode is under."""
         ...
 
-    async def unless_silent(self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
+    async def unless_silent[T](self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
         """The result of `ask`.
 
         While the cluster does not answer, this is `last`, if there is one.

@@ -5,21 +5,16 @@ the kernel may call. pyfuse3 ends the whole mount if a handler raises anything b
 bug is logged with its traceback and answered as EIO, and the mount lives on.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn
 
 import pyfuse3
 
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +55,7 @@ def refusal(number: int) -> pyfuse3.FUSEError:
     return pyfuse3.FUSEError(number)
 
 
-def handler(
+def handler[**P, T](
     function: Callable[P, Awaitable[T]],
 ) -> Callable[P, Coroutine[Any, Any, T]]:
     """Wrap an operation so that it raises nothing but `FUSEError` and cancellation."""

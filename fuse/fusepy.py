@@ -5,8 +5,6 @@ loaded when the first of them is asked for, so dfs itself never loads it. `dfs.f
 sure that dfs finds this package.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from importlib.util import module_from_spec, spec_from_file_location

@@ -1,7 +1,5 @@
 """Abilities of the running kernel, by its release."""
 
-from __future__ import annotations
-
 import os
 
 # From here on the kernel checks who may change a file's flags (vfs_fileattr_set). Older ones leave

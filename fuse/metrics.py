@@ -4,8 +4,6 @@
 with an answer, a `FUSEError` (`fuse.errors.handler`), or cancellation.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable, Iterator
 from inspect import iscoroutinefunction

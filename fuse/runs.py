@@ -11,8 +11,6 @@ Invariants:
 - The request that ends a run goes to libfuse in that step, too. So requests keep their order.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

@@ -6,8 +6,6 @@ ended. A process that cannot be seen from here (from within another container) i
 nor signalled.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -31,8 +31,6 @@ When a run of small writes is due, it gets the requests first (`fuse.runs`). So 
 and reads that lanes have returned come before all others (`fuse.lanes.kernel_reads`).
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import select

@@ -4,13 +4,9 @@ Parts depend on each other in circles, so some callbacks are attached after cons
 default, with which its part works alone. In a leader that default would silently turn off a rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, TypeVar, cast
-
-F = TypeVar("F")
+from typing import Any, cast
 
 DEPTH = 3  # the leadership, its parts, and theirs
 
@@ -19,7 +15,7 @@ class _Unconnected(partial[Any]):
     """A default that has not been replaced."""
 
 
-def required(default: F) -> F:
+def required[F](default: F) -> F:
     """Mark the default of a callback that has to be replaced while a leadership is created."""
     return cast(F, _Unconnected(cast(Any, default)))
 

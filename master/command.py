@@ -3,8 +3,6 @@
 `run` is the master process itself. The other commands are clients of the leader.
 """
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -3,8 +3,6 @@
 The reports are only in the leader's memory. That of a silent gateway is forgotten.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Done
 from dfs.messages.kms import SILENT_S, GatewayKeys
 from dfs.net.rpc import Handlers, Request

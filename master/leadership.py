@@ -65,8 +65,6 @@ So the parts call `raft.may_read()` only to check the lease, which a leader may 
 They never check whether this master leads.
 """
 
-from __future__ import annotations
-
 from array import array
 from functools import partial
 from typing import Any

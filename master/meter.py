@@ -1,7 +1,5 @@
 """The leader's counters of clients' operations and of its own work, for `master.metrics`."""
 
-from __future__ import annotations
-
 from dfs.daemon.metrics.instruments import CountsByName, Timings
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer

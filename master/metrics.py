@@ -5,8 +5,6 @@ the leader reports what only it knows: the lag of followers, chunkservers, missi
 repair queue. So sums over all masters are right.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial

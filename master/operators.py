@@ -5,8 +5,6 @@ alive. Changes of the group of masters go through Raft. Modes of servers and dis
 state. The parts of `master.chunks` know what needs repair.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

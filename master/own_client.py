@@ -1,7 +1,5 @@
 """A session that the leader opens like any client, for files that it reads and writes itself."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

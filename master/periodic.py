@@ -4,8 +4,6 @@ A bug in one ends the master, unlike in a gateway: its memory may be wrong by th
 master can take over. Lasting problems are no warnings, since `dfs status` reports their causes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 

@@ -4,8 +4,6 @@ A refused server tries again, or is started again by its service manager. So one
 for some time has been stopped or corrected, and is dropped.
 """
 
-from __future__ import annotations
-
 from dfs.messages.cluster import Refusal
 from dfs.runtime import Clock
 

@@ -3,8 +3,6 @@
 Their reports are in the leader's memory. The state only says that one is expected.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchReport, SearchStatus

@@ -4,8 +4,6 @@
 it transfers leadership before it ends.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 from functools import partial

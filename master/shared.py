@@ -1,7 +1,5 @@
 """The objects that all parts of a master share, whether it leads or not."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import trio

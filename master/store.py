@@ -16,8 +16,6 @@ however much of it was flushed, so it is the same on every master. The store doe
 meaning of the tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice

@@ -5,8 +5,6 @@ whole pages. So rows are copied one by one. Flushes go on meanwhile, and are rep
 The last of them, and the change of files, happen in one step between two flushes.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -4,8 +4,6 @@ They are the tables of the namespace's rows, and those of the masters' other rec
 `dfs.rules.namespace.records` and `master.state.records` describe their keys and values.
 """
 
-from __future__ import annotations
-
 from dfs.rules.namespace.tables import CONTENTS as CONTENTS
 from dfs.rules.namespace.tables import DENTRIES as DENTRIES
 from dfs.rules.namespace.tables import DIRINDEX as DIRINDEX

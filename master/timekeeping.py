@@ -4,8 +4,6 @@ An idle leader makes an entry now and then, so that idleness does not look like 
 the state's time follows clocks that have come back.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.errors import Failure

@@ -12,8 +12,6 @@ once, since older processes are refused anyway. An empty state rises as far as t
 that have a link. Those that start later must know that level, too.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial

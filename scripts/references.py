@@ -6,8 +6,6 @@ are made from the code at each build and are not committed, so they cannot be ou
 Pages are written in CommonMark, as code hosts show it. MkDocs reads an older dialect.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import importlib

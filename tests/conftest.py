@@ -10,8 +10,6 @@ With `required=True` the test also fails without such a line. The patterns "" an
 lines but those with a traceback, which show a bug. `EVEN_BUGS` accepts these, too.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

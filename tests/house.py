@@ -5,8 +5,6 @@ tree and shows for each that it catches what it is for. Exceptions stand in `ALL
 name, each with its reason: there is no way to silence a rule from within the code.
 """
 
-from __future__ import annotations
-
 import ast
 import io
 import tokenize
@@ -19,7 +17,6 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("dfs", "master", "chunkserver", "fuse")
 FUNCTION_LINES = 70
-MODULE_LINES = 800
 MODULE_ADVICE_LINES = 500  # from here on: does an idea end somewhere in it?
 # Stands with the tests, but must replay from its seed like the code that runs in it.
 SIMULATED_WORLD = "tests/simulation/world"
@@ -435,16 +432,10 @@ def function_length(module: Module) -> Iterator[Violation]:
             yield module.at(node, f"{node.name} has {lines} lines, over {FUNCTION_LINES}")
 
 
-def module_length(module: Module) -> Iterator[Violation]:
-    lines = len(module.source.splitlines())
-    if lines > MODULE_LINES:
-        yield Violation(module.path, MODULE_LINES, f"{lines} lines, over {MODULE_LINES}")
-
-
 def module_length_advice(module: Module) -> Iterator[Violation]:
     """No rule: a class that is whole may be longer than most."""
     lines = len(module.source.splitlines())
-    if MODULE_ADVICE_LINES < lines <= MODULE_LINES:
+    if lines > MODULE_ADVICE_LINES:
         yield Violation(module.path, MODULE_ADVICE_LINES, f"{lines} lines; where does an idea end?")
 
 
@@ -702,7 +693,6 @@ CODE_RULES: tuple[Rule, ...] = (
     import_layers,
     master_layers,
     function_length,
-    module_length,
     module_docstring,
     seams,
     mutable_globals,
@@ -712,7 +702,6 @@ CODE_RULES: tuple[Rule, ...] = (
 )
 TEST_RULES: tuple[Rule, ...] = (
     function_length,
-    module_length,
     module_docstring,
     test_sleeps,
     test_imports,

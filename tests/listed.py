@@ -1,7 +1,5 @@
 """The lists in `tests/lists`: an entry on each line, and comments after `#`."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.house import ROOT

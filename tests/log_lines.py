@@ -1,7 +1,5 @@
 """Following the log file of a real process, through rotations."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ Every behaviour should have a case in the usual run. A test with only long cases
   "folder/test_b.py" or "folder/test_b.py::test_a", and several in a tuple.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

@@ -5,8 +5,6 @@ One master halves the cost of a scenario. So only those tests get three that hav
 the mark fails, since it would not test a failover.
 """
 
-from __future__ import annotations
-
 import pytest
 
 MARKS = ("three_masters", "long", "seeds")

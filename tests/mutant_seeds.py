@@ -4,8 +4,6 @@ A change of timing can outdate such a seed. The test then searches as if it had 
 record costs only time. `--record-seeds` stores what the search has found.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import warnings

@@ -4,8 +4,6 @@ All of it is read from the source, without types. So a use of `other._name` goes
 module that has a `_name` of its own.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -4,8 +4,6 @@ The file `failures` beside it gets each failure at once. pytest reports them onl
 round, and an interrupted round may be killed before that.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

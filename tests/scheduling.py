@@ -6,8 +6,6 @@ built once. Groups begin first, and then the tests with the longest timeouts. Re
 often wait, so one worker begins with the other tests, and uses the processor meanwhile.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import re

@@ -9,8 +9,6 @@ them. `--seed-minutes` runs only marked tests, each with fresh seeds for an equa
 With `--failed-seeds`, a seed that fails is kept in a file. Its test begins with it until it passes.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import json

@@ -4,8 +4,6 @@
 installation, and its subject would go unchecked. Reasons are regular expressions.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

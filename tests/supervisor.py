@@ -8,8 +8,6 @@ After Ctrl-C pytest has `GRACE_S` for its report. A second Ctrl-C, SIGTERM, SIGH
 the calling script stop the run at once. The temporary files are kept only if tests have failed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

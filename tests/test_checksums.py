@@ -1,7 +1,5 @@
 """Every piece of a range has its own checksum: what lies in one block is one piece."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

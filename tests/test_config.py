@@ -1,7 +1,5 @@
 """Configuration files are checked strictly; an error is one line naming file, key and remedy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec
@@ -9,7 +7,6 @@ import pytest
 
 from dfs import config
 from dfs.config import Chunkserver, Client, Master
-from dfs.config.loader import C
 from dfs.errors import Code, Failure
 
 CLIENT = 'cluster = "c"\nkey_file = "key"\nmasters = ["127.0.0.1:1"]\n'
@@ -34,7 +31,7 @@ def refused(cls: type, text: str, directory: Path) -> str:
     return failure.value.message
 
 
-def load(cls: type[C], text: str, directory: Path) -> C:
+def load[C](cls: type[C], text: str, directory: Path) -> C:
     path = directory / "some.toml"
     path.write_text(text)
     return config.load(cls, str(path))

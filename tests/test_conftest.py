@@ -1,7 +1,5 @@
 """The rules of a test run: log lines, skips, the choice of cases, and continuing a run."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A quiet process frees its reference cycles, though it makes too few objects to look for them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

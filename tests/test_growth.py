@@ -1,7 +1,5 @@
 """The list of all that grows has each table, kind of row and kind of record."""
 
-from __future__ import annotations
-
 import ast
 import re
 

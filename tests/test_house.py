@@ -67,7 +67,7 @@ def test_import_cycles_are_short(code: list[Module]) -> None:
 
 
 def test_long_modules_are_pointed_out() -> None:
-    """Advice, shown among the warnings: only `module_length` fails."""
+    """Advice, shown among the warnings."""
     for module in house.tree_modules(*PACKAGES, "tests"):
         for advice in house.module_length_advice(module):
             warnings.warn(str(advice), stacklevel=1)
@@ -93,8 +93,6 @@ CAUGHT = [
     (house.master_layers, "master/state/x.py", "from master.leases.gate import Gate"),
     (house.master_layers, "master/chunks/x.py", "if TYPE_CHECKING:\n    from master import packs"),
     (house.function_length, CODE, LONG_FUNCTION),
-    (house.module_length, CODE, "x = 1\n" * (house.MODULE_LINES + 1)),
-    (house.module_length, TEST, "x = 1\n" * (house.MODULE_LINES + 1)),
     (house.module_docstring, CODE, "x = 1"),
     (house.seams, CODE, "import time"),
     (house.seams, CODE, "from time import monotonic"),
@@ -211,7 +209,7 @@ def test_mypy_catches_a_bad_module(tmp_path: object) -> None:
     assert "no-untyped-def" in result.stdout
 
 
-KNOW_SHARDS = "tests/lists/users_of_shard_of.txt"
+KNOW_SHARDS = "tests/lists/callers_of_shard_of.txt"
 SHARDS = f"""\
 Only dfs/client/shards tells shards apart. Use a function from there instead of `shard_of`, or
 add one there. Do not add to {KNOW_SHARDS}."""

@@ -1,7 +1,5 @@
 """Plain counters and histograms, and what Prometheus is told of them."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Key files: one key or several, and what happens when they change."""
 
-from __future__ import annotations
-
 import codecs
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where to look for the leader."""
 
-from __future__ import annotations
-
 from dfs.config import Client
 from dfs.daemon.reloading import take_over
 from dfs.net.rpc.master_addresses import KnownMasters

@@ -3,8 +3,6 @@
 Scripts and JavaScript that are older than these checks keep their form.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

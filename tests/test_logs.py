@@ -1,7 +1,5 @@
 """Log lines: text as ever, JSON that parses, and not too many of one kind."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """The cache keeps its bounds, and drops what was used least recently."""
 
-from __future__ import annotations
-
 from dfs.caches.lru import LruCache
 
 

@@ -1,7 +1,5 @@
 """The manual builds as a site with its generated references, and no link or citation is dead."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

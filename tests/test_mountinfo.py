@@ -1,7 +1,5 @@
 """Reading the kernel's mount table."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.daemon.mountinfo import Mounted, mounted_at, parse

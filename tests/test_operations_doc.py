@@ -1,7 +1,5 @@
 """The operators' pages keep in step: their commands exist, their codes are all that there are."""
 
-from __future__ import annotations
-
 import re
 
 import click
@@ -13,7 +11,7 @@ from tests.house import ROOT
 
 DOC = (ROOT / "docs/operate/operations.md").read_text()
 MONITORING = (ROOT / "docs/operate/monitoring.md").read_text()
-HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/admin").glob("*health.py"))
+HEALTH = "".join(path.read_text() for path in (ROOT / "dfs/admin/health").glob("*.py"))
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """`for_each` keeps its limit and the items' order, and raises a failure by itself."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked

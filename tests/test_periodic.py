@@ -1,7 +1,5 @@
 """Periodic jobs go on after any error, with a backoff; only a leader's stop on a bug."""
 
-from __future__ import annotations
-
 import logging
 from itertools import pairwise
 

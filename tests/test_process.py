@@ -1,7 +1,5 @@
 """What every long-running process does at its start."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

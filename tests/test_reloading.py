@@ -1,7 +1,5 @@
 """SIGHUP: what can change takes effect, the rest is named, and the process goes on."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import logging

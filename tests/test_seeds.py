@@ -1,7 +1,5 @@
 """Fixed seeds, the budget for fresh ones, and the recorded seeds of mutants."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """However a run of tests ends, its servers and mounts are gone, and those of others stay."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Secrets, certificates and paths as editors and shells save them."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 

@@ -1,7 +1,5 @@
 """The reader of times takes what people type, in their zone, on any day of the year."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo

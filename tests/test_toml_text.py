@@ -1,7 +1,5 @@
 """TOML as editors save it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.config import toml_text

@@ -4,8 +4,6 @@ So a simulated test fails when it computes for too long, and not when the machin
 that blocks uses no processor time; a much longer limit of elapsed time ends it.
 """
 
-from __future__ import annotations
-
 import signal
 
 import pytest

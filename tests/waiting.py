@@ -1,7 +1,5 @@
 """Waits until real processes have done something, and leaves them the processor meanwhile."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

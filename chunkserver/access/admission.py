@@ -8,8 +8,6 @@ The answers also bring the snapshot frontier. A server that was away may have mi
 so answers from before its return do not count for new connections. The fence closes the old ones.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ cannot tell which tokens have ended. So it refuses all write tokens from before 
 clients get new ones. Times are seconds of the masters' clocks.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from dfs.messages.common import Done

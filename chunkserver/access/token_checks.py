@@ -9,8 +9,6 @@ A bad token gives STALE_VERSION, on which clients ask the leader again. An hones
 after the cluster key was replaced, the masters' clocks were set forward, or this server was away.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

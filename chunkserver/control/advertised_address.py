@@ -4,8 +4,6 @@ It is `advertise`, or else `listen`. A wildcard names no machine: others would l
 on their own. In that case it is the local address from which this machine reaches its masters.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.config import WILDCARD_HOSTS, Chunkserver

@@ -5,8 +5,6 @@ no data: only the checksum table of a replica that is too small to be without ho
 one listing at a time, which keeps the names of one subdirectory in memory.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

@@ -25,8 +25,6 @@ One case is not noticed: the copy was made after the last epoch reported to a le
 disk was in use for less than `epoch_s` after the copy, or there was no leader meanwhile.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

@@ -4,8 +4,6 @@ They have an event loop and a connection of their own, so that no disk ever dela
 loops share only the plain values of the `Board`, and figures that any thread may read.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from dataclasses import dataclass, replace

@@ -13,14 +13,12 @@ This server never decides by itself to delete anything. Replicas that the leader
 reported again after `unknown_grace_s`. They are deleted if it still does not know them.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -62,7 +60,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 UNKNOWN_LISTED = 4096  # replicas in `Remains`
 
@@ -250,7 +247,7 @@ class ControlConnection:
             work = partial(self._remembered.remember_addresses, addresses)
             await self._on_working_disks(work)
 
-    async def _on_working_disks(self, work: Callable[[], T]) -> T:
+    async def _on_working_disks[T](self, work: Callable[[], T]) -> T:
         """Use the remembered masters. Every disk has them, so stuck ones are left out."""
 
         async def attempt() -> T:
@@ -407,7 +404,7 @@ class ControlConnection:
         others = [handle for handle in handles if handle not in troubled]
         return self._pages(sorted(troubled)) or [()], self._pages(others)
 
-    def _pages(self, items: Sequence[T]) -> list[tuple[T, ...]]:
+    def _pages[T](self, items: Sequence[T]) -> list[tuple[T, ...]]:
         page = self._limits.report_page
         return [tuple(items[i : i + page]) for i in range(0, len(items), page)]
 

@@ -3,8 +3,6 @@
 A test has a connection of its own and uses no disk, so it waits behind no other request.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

@@ -6,8 +6,6 @@ replica's file exists, and reads it from the disk. It reads a few blocks at a ti
 and reported like that from the scrub.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_right
 from functools import partial

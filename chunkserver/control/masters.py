@@ -22,8 +22,6 @@ not know the chunks here either. So a server reports which cluster its data belo
 clusters refuse the server.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.errors import Code, Failure

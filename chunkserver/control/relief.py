@@ -5,8 +5,6 @@ these chunks move to another disk of this server. If the whole server is avoided
 the leader, which finds them another one (`master.health.relief`). All other replicas stay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -11,8 +11,6 @@ On a spinning disk each sync costs about five seeks, for header, checksums and j
 the data is written out, which needs none, and in smaller portions, so that the disk is never idle.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import closing, suppress
 from functools import partial

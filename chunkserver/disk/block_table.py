@@ -4,8 +4,6 @@
 authoritative. `write` stores it in the file, when the caller chooses.
 """
 
-from __future__ import annotations
-
 import struct
 
 from chunkserver.disk import format as layout

@@ -8,8 +8,6 @@ stop, and was accepted as it is: another replica may have the right data.
 for damaged blocks, OSError from the file.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 They may block, and raise OSError. `store` runs them in the disk's lane.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

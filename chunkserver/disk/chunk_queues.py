@@ -1,7 +1,5 @@
 """Serializes the work on each chunk with a first-in, first-out lock. Its holder has the turn."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

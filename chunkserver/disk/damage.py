@@ -16,8 +16,6 @@ there is a replica again, or until it has been reported `LOST_REPORTS` times. Ve
 for a replica that could not even be read.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

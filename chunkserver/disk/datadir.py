@@ -34,8 +34,6 @@ damaged. If a disk has replicas of an unknown format, or too many damaged ones, 
 start, and changes nothing.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import logging
@@ -45,7 +43,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -81,7 +78,6 @@ from dfs.runtime.disk_errors import (
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 IDENTITY_MAGIC = "dfs chunkserver data directory"
 IDENTITY_FORMAT = 1
@@ -545,7 +541,7 @@ class DataDir:
     def _about(self, path: str) -> str:
         return f"{self._address} {path}"
 
-    async def run(self, work: Callable[[], T], *, waits: bool = False) -> T:
+    async def run[T](self, work: Callable[[], T], *, waits: bool = False) -> T:
         """Do work in the disk's lane.
 
         An OSError becomes a Failure, and may make the disk unhealthy.

@@ -18,8 +18,6 @@ write leaves the previous end. A slot, big-endian, with zeros up to 512 bytes:
         40       8  xxh3_64 of the bytes before
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ a new disk among full ones would otherwise limit the whole server to its own spe
 Nearly full disks differ in rank, so the one with most space is chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median_low
 

@@ -11,8 +11,6 @@ needs the headers of the other disks. A disk may hang in either.
 Invariant: a directory has at most one scan, whose result is returned once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial

@@ -8,8 +8,6 @@ No key is kept here. Each read and write asks for it, so a key that is withdrawn
 once. Errors: Failure DISK without the key (`dfs.rules.chunk.key_errors`).
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable
 from functools import partial

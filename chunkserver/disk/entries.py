@@ -4,12 +4,9 @@ An entry outlives the open file, so it keeps what the header on the disk may not
 `Store` and its `OpenReplicas` change entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -19,8 +16,6 @@ from dfs.errors import Failure
 from dfs.messages.chunks import ReplicaState
 from dfs.net.rpc.calls import copy_of
 from dfs.rules.chunk.key_errors import key_problem
-
-T = TypeVar("T")
 
 TOGETHER = 16  # replicas in one piece of work; more could make a slow disk seem stalled
 
@@ -81,7 +76,7 @@ class ReplicaEntry:
         self.directory.remove(self.handle)
 
 
-async def together(
+async def together[T](
     entries: Sequence[ReplicaEntry],
     work: Callable[[ReplicaEntry], T],
     on_done: Callable[[ReplicaEntry, T], None],

@@ -45,8 +45,6 @@ of all bytes before, followed by zeros. So a program can distinguish a slot of a
 from a damaged one (`is_of_unknown_format`). The next number is 4, because 2 is taken.
 """
 
-from __future__ import annotations
-
 import struct
 
 from msgspec import Struct

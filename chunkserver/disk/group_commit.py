@@ -14,8 +14,6 @@ So DIR/replicas never has data without a durable header, which would count as da
 A batch is created as a whole or not at all. One that finds no space does not fail the others.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -31,8 +31,6 @@ still notices a disk on which many files were damaged.
 Threads: calls for one handle need its turn, except `note_removed`. One `add` runs at a time.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable, Iterable

@@ -11,8 +11,6 @@ covers, and the blocks that were written before.
 Errors: OSError from the file, Failure CONFIG for headers of an unknown format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

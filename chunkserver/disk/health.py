@@ -13,8 +13,6 @@ Work that a disk has begun is never abandoned, so it keeps its chunk's turn and 
 ask `is_stuck`, and stay away. `master.health` decides whether the disk is suspect or hung.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 

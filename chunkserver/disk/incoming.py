@@ -17,8 +17,6 @@ better.
 `group_commit` and `header_index` keep files in the same directory. All functions block.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import closing

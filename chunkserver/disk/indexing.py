@@ -4,8 +4,6 @@ The header with which a replica comes to rest is not synced. One sync of the fil
 of them durable, without a visit to each file. Replicas that are busy wait for the next update.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from functools import partial

@@ -19,13 +19,10 @@ A disk that hangs may still take writes and give data, as long as these only con
 while older work waits for the disk itself, the quick end of later work is no progress.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -34,7 +31,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _SMOOTHING = 0.2  # weight of the newest sync in the moving average
 _FROM_MEMORY_S = 0.02  # quicker work may not have needed the disk
@@ -75,7 +71,7 @@ class Lane:
             and self._env.clock.monotonic() >= self._threads_until
         )
 
-    async def run(self, work: Callable[[], T], *, waits: bool = False) -> T:
+    async def run[T](self, work: Callable[[], T], *, waits: bool = False) -> T:
         """Do work on this disk. `waits`: it will probably have to wait for the disk."""
         is_short = not waits and self._is_quick()
         if is_short and not self.is_one_of_several:
@@ -96,7 +92,7 @@ class Lane:
             self._waiting.remove(started)
             self._end(started, waits=waits, has_run=has_run)
 
-    def run_inline(self, work: Callable[[], T]) -> T:
+    def run_inline[T](self, work: Callable[[], T]) -> T:
         """Do work in the event loop. The caller has checked `is_fast`."""
         started = self._begin()
         try:

@@ -4,16 +4,11 @@ A thread that waits for a disk cannot be cancelled. So such work runs in a task 
 is left behind if a disk gets stuck. It is cancelled then, and ends when the disk answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
 from dfs.errors import Failure
-
-T = TypeVar("T")
 
 
 class Isolation:
@@ -28,7 +23,7 @@ class Isolation:
         for over in self._waiting:
             over.set()
 
-    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Do the work, and begin it anew whenever a disk gets stuck. It must skip such disks."""
         if self.nursery is None:
             return await work()
@@ -47,7 +42,7 @@ class Isolation:
         return result
 
 
-async def _attempt(
+async def _attempt[T](
     work: Callable[[], Awaitable[T]],
     scope: trio.CancelScope,
     results: list[T | Failure],

@@ -4,8 +4,6 @@ This is only a hint. It skips replicas that are in use, and leaves errors to the
 that follow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from chunkserver.disk.entries import ReplicaEntry, together

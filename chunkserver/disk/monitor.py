@@ -15,8 +15,6 @@ measured, too (`health`). The monitor also carries out the leader's verdicts. A 
 is used again once the leader no longer says so, and it has completed a probe.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

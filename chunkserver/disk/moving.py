@@ -27,8 +27,6 @@ What was written before a sync began is durable on the copy before the old file 
 sync that is in progress during step 3 keeps its guarantee.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import asynccontextmanager, suppress

@@ -10,8 +10,6 @@ Invariants:
 The `Store` opens files, and handles what it finds in them.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 from itertools import islice

@@ -14,8 +14,6 @@ Replica files stay until an operator clears the quarantine: one may be the last 
 functions block. Several threads may call them at the same time.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import logging

@@ -5,8 +5,6 @@ cost a seek each, and defeat the kernel's read-ahead. So a read waits for the on
 begins. A disk without an arm is faster with concurrent reads, and is left alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -40,8 +40,6 @@ After an OSError in a change the replica is `broken`. The caller must close it a
 which recovers it. The same holds if its key is withdrawn (`encryption`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ A move between disks keeps the version. So if an old copy of the first disk is p
 look equally new. The spare is then a *rival*: it gets the entry if the leader finds the other old.
 """
 
-from __future__ import annotations
-
 from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir

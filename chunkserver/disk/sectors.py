@@ -5,8 +5,6 @@ and are. A shortage, or the failure of the whole disk, is raised (`dfs.runtime.d
 Syncing: after any error the disk counts as failed.
 """
 
-from __future__ import annotations
-
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime import File
 from dfs.runtime.disk_errors import failed_sync, is_unreadable

@@ -15,14 +15,11 @@ nobody until it is resynced with the other replicas of its chunk.
 Errors: Failure NO_REPLICA, CORRUPT, DISK; `detail` is this server's address.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import groupby
-from typing import TypeVar
 
 import trio
 
@@ -53,7 +50,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
 _IDLE_MIN_S = 0.1  # between two looks for work, if `rest_after_s` is shorter
@@ -224,7 +220,7 @@ class Store(ReplicaIndex):
 
     # -- work on a replica; the caller holds its turn
 
-    async def run(
+    async def run[T](
         self, entry: ReplicaEntry, work: Callable[[Replica], T], *, waits: bool = False
     ) -> T:
         """Run the work on the opened replica, in the lane of its disk."""
@@ -237,7 +233,9 @@ class Store(ReplicaIndex):
         finally:
             self._note(entry, replica)
 
-    def run_inline(self, entry: ReplicaEntry, replica: Replica, work: Callable[[Replica], T]) -> T:
+    def run_inline[T](
+        self, entry: ReplicaEntry, replica: Replica, work: Callable[[Replica], T]
+    ) -> T:
         """The same, in the event loop, for work that never waits for the disk or uses its lane.
 
         The replica must be open, and nobody may have its turn.

@@ -9,15 +9,10 @@ Invariants:
   made again.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 IDLE_S = 3600.0
 REMOVED_AT_ONCE = 64
@@ -38,7 +33,7 @@ class Subdirectories:
             self._env.disk.make_directory(directory)
             self.existing[directory] = None
 
-    def create_in(self, directory: str, create: Callable[[], T]) -> T:
+    def create_in[T](self, directory: str, create: Callable[[], T]) -> T:
         """Call what gives a file a name in that directory of replicas."""
         self.note_change(directory)
         self.make(directory)

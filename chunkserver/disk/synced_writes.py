@@ -5,8 +5,6 @@ so this is only done while syncs are quick. It is an optimization: callers still
 which then finds nothing left to do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from chunkserver.disk import changes

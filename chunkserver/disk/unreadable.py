@@ -1,7 +1,5 @@
 """Turns a replica that cannot be opened into damage, which the leader then has repaired."""
 
-from __future__ import annotations
-
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import block_bits, block_count

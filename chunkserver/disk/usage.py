@@ -4,8 +4,6 @@ Replicas are sparse, so only the file system knows. The files are counted a few 
 the disk is measured. So the figure of a large disk is some minutes old.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dfs.runtime import Env

@@ -3,8 +3,6 @@
 Importing it raises ImportError if the extension was not built.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ No call waits for a disk or a peer. A read that overlaps a revocation goes to Py
 complete before may still be on its way to the peer, like an answer in Python's outbox.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple, Protocol

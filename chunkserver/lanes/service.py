@@ -9,8 +9,6 @@ Invariants:
   that a disk holds beyond the end of its connection still counts.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import cast

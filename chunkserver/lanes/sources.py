@@ -9,8 +9,6 @@ Invariants:
 Packs name their files by handle, and recipes their packs by number. So each is revoked by itself.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""A chunkserver's part in packs. `dfs.rules.chunk` has the formats, and `master.packs` gives the orders.
+"""A chunkserver's part in packs. `dfs.rules.chunk` has the formats; `master.packs` gives orders.
 
 - `stored` reads and writes the bodies and pieces on this server's disks.
 - `storage` has its keys and its outside buckets; `bucket` talks to one of those.

@@ -9,14 +9,11 @@ turn.
 Errors: CORRUPT if too much is damaged or missing; UNAVAILABLE if servers may come back.
 """
 
-from __future__ import annotations
-
 import logging
 import operator
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import xxhash
 from msgspec.structs import replace
@@ -35,7 +32,6 @@ from dfs.tasks.parallel import for_each
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 HASTY_S = 0.25
 SUSPECT_S = 5.0  # for so long a server that was silent is passed over
@@ -55,7 +51,7 @@ class BodyAccess:
 
     # -- reading
 
-    async def read(self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]) -> T:
+    async def read[T](self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]) -> T:
         """Return what `check` makes of a range of the body. It raises CORRUPT for wrong bytes."""
         try:
             return await self._read(place, start, stop, check)
@@ -64,7 +60,9 @@ class BodyAccess:
                 self._storage.note_failed_read(place.body.pack)
             raise
 
-    async def _read(self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]) -> T:
+    async def _read[T](
+        self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]
+    ) -> T:
         body = place.body
         if body.bucket:
             return check(await self._from_bucket(place, start, stop))
@@ -72,7 +70,7 @@ class BodyAccess:
             return await self._from_copies(place, start, stop, check)
         return await self.checked(place, partial(self._from_pieces, place, start, stop), check)
 
-    async def checked(
+    async def checked[T](
         self,
         place: Place,
         read: Callable[[int | None], Awaitable[Buffer]],
@@ -118,7 +116,7 @@ class BodyAccess:
             raise Failure(Code.CORRUPT, f"bucket {bucket}: its object {name} is too short")
         return data
 
-    async def _from_copies(
+    async def _from_copies[T](
         self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]
     ) -> T:
         failures: list[Failure] = []

@@ -9,8 +9,6 @@ CONFIG for what an operator has to change, and UNAVAILABLE for what may pass, af
 A `put` or `delete` that failed or was cancelled may still take effect later.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re
@@ -20,7 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, unquote_plus
 
 from dfs.config import Rpc, loader, text_file, toml_text, unknown_keys
@@ -33,7 +31,6 @@ from dfs.net.http.client import Answer, HttpClient
 from dfs.net.rpc.retry import Backoff, retry
 from dfs.runtime import Buffer, Env
 
-T = TypeVar("T")
 Page = tuple[list[tuple[str, int]], str]
 
 ATTEMPTS = 5
@@ -294,7 +291,7 @@ class Bucket:
             raise ValueError("an object needs a key")
         return f"{self._root}/{quote(self._settings.prefix + key)}"
 
-    async def _ask(
+    async def _ask[T](
         self,
         method: str,
         target: str,

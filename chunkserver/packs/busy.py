@@ -4,8 +4,6 @@ A chunk is busy if it was used in `BUSY_HOURS` different hours of the last 24. A
 not reach that. The counts are in memory, and bounded: chunks beyond the bound count as quiet.
 """
 
-from __future__ import annotations
-
 import logging
 
 from chunkserver.packs.reader import Ask

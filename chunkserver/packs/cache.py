@@ -1,15 +1,11 @@
 """The cache of a chunkserver's packs. Readers that miss the same key load it only once."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
 from dfs.caches.lru import LruCache
-
-T = TypeVar("T")
 
 ENTRY_BYTES = 256  # what an entry costs besides its value
 
@@ -29,7 +25,7 @@ class Cache(LruCache[Hashable, Any]):
     def put(self, key: Hashable, value: object, size_bytes: int = 0) -> None:
         super().put(key, value, size_bytes + ENTRY_BYTES)
 
-    async def load(self, key: Hashable, make: Callable[[], Awaitable[tuple[T, int]]]) -> T:
+    async def load[T](self, key: Hashable, make: Callable[[], Awaitable[tuple[T, int]]]) -> T:
         """Return the value. If it is missing, one of the callers makes it, with its size."""
         if key in self._loading:
             await self._loading[key].wait()

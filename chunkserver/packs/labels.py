@@ -4,8 +4,6 @@ None of this needs a key. What cannot be read now raises Failure, so that the le
 failing bucket for an empty one.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 It reads the pack's index, and the recipes of chunks that are only partly in use. It reads no data.
 """
 
-from __future__ import annotations
-
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.reader import PackReader
 from dfs.messages.disk_usage import ItemLengths, MeasureItems, UsedBlocks

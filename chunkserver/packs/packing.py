@@ -9,8 +9,6 @@ So a job holds one group and one body in memory, however much it packs. A chunk 
 is left out. If a body cannot be written, the job fails.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -8,8 +8,6 @@ is gone is STALE_VERSION, so the client asks the leader again. Nothing is ever r
 hole of the recipe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import sha256

@@ -8,8 +8,6 @@ item as the chunk does now. Everything else is a *gap*, which is read, cut and r
 Offsets are in the chunk's data: its blocks one after the other, without the holes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 

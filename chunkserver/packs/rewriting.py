@@ -7,8 +7,6 @@ A rebuilt piece must have the digest that was recorded when the body was written
 have valid checksums, and would spread with the next repair.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from chunkserver.packs.access import STEP_BYTES

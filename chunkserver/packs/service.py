@@ -5,11 +5,9 @@ jobs run as long as their requests do, and end with them. A server runs one job 
 and one verification at a time, which bounds its memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -69,8 +67,6 @@ from dfs.net.rpc.service import Handler, at_work
 from dfs.rules.chunk.checksums import checksum, piece_checksums
 from dfs.rules.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 JOB_CACHE_BYTES, AHEAD_BYTES = 16 << 20, 256 << 10
 
@@ -147,7 +143,7 @@ class PackService:
         self.read_bytes += length_bytes
         self._store.client_bytes += length_bytes
 
-    def _at_work(
+    def _at_work[T](
         self, handler: Callable[[Request], Awaitable[T]], request: Request
     ) -> Awaitable[T]:
         return at_work(self._env.clock, request, handler(request))

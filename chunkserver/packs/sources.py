@@ -5,8 +5,6 @@ Otherwise packing could change what a snapshot has shown. An overlay is read wit
 blocks, and a chunk or base that is packed already through its recipe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -13,8 +13,6 @@ In a bucket everything of one cluster has a common prefix:
     CLUSTER-BORN/BODY.label   its label (`dfs.rules.chunk.bodies`)
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -7,8 +7,6 @@ replica has at all is right, and the reader verifies each item anyway.
 Also describes replicas of files' chunks that are about to be packed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

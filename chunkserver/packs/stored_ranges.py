@@ -6,8 +6,6 @@ frames (P15). A range with a hole is put together here instead. Whatever cannot 
 this server's page cache takes the way of `PackReader`, which also finds and reports all errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple

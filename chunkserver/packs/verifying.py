@@ -16,8 +16,6 @@ and does not hold up the others.
 `dfs fsck --deep` has the same done to packs that exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

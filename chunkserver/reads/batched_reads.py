@@ -5,8 +5,6 @@ server's page cache, the answer needs neither a task nor a thread. Otherwise the
 and loaded together, and neighbours in a pack are fetched together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from chunkserver.data_path import DataPath

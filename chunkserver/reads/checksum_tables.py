@@ -3,8 +3,6 @@
 Each chunk is checked as for a single `ReadTable`, and fails by itself.
 """
 
-from __future__ import annotations
-
 import logging
 
 from chunkserver.disk.entries import TOGETHER

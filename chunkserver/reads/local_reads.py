@@ -6,8 +6,6 @@ cache, and asks this server to bring the rest there. For an encrypted replica it
 that chunk alone, whose bytes it may read anyway. Credentials cannot ask.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 from chunkserver.disk.encryption import replica_key

@@ -4,8 +4,6 @@ It decides which blocks the source needs from another replica, because its own a
 doubtful, and which blocks it has to send to a peer. It does no I/O; `source` does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

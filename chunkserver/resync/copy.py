@@ -6,8 +6,6 @@ this server left the set, is kept where its checksums match. The copy is throttl
 of both servers come first. It ends with the request, or with its connection.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

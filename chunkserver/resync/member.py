@@ -10,8 +10,6 @@ This module answers `FenceReplica`, `SettleBlocks`, `EndSettling`, `ReadFenced` 
 for new replicas. It also answers the leader's `FenceFresh`, for a chunk that has no replicas yet.
 """
 
-from __future__ import annotations
-
 import errno
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Asks other chunkservers about their replicas of a chunk."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -8,13 +8,10 @@ fence keeps all clients away. A chunk has only one resync at a time. After an er
 stay fenced, and the leader repeats the request with a higher version.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -49,8 +46,6 @@ from dfs.rules.chunk.checksums import checksum, pack_checksums, verify
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class ResyncSource:
@@ -245,7 +240,7 @@ def _read(offset: int, length_bytes: int, replica: Replica) -> tuple[memoryview,
     return replica.blocks.read_verified(offset, length_bytes)
 
 
-async def _all_of(works: Sequence[Callable[[], Awaitable[T]]]) -> Sequence[T]:
+async def _all_of[T](works: Sequence[Callable[[], Awaitable[T]]]) -> Sequence[T]:
     """Run all at the same time and return their results. Raises the first failure, in their order.
 
     No work is cancelled: if one peer fails, the others are still completed.

@@ -7,8 +7,6 @@ the cluster would seem safe. The file is only a hint: what cannot be read of it 
                    damaged blocks, both in hex
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from functools import partial

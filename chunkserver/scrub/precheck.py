@@ -7,8 +7,6 @@ Reads bypass the page cache. So the bytes come from the disk. A scrub neither ev
 use nor fills the memory with what they do not. Pieces and copies of packs are replica files, too.
 """
 
-from __future__ import annotations
-
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk.encryption import Keys, contents_of, no_keys

@@ -3,12 +3,9 @@
 Owns the walks of all disks (`walk.Walk`), and the bounded list of complaints.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -36,8 +33,6 @@ from dfs.net.rpc import Handlers, Request
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Scrub:
@@ -115,7 +110,7 @@ class Scrub:
             raise Failure(Code.CONFIG, f"chunkserver {self._config.id} has no disk {disk!r}")
         return found
 
-    async def _on(self, directory: DataDir, work: Callable[[], T]) -> T:
+    async def _on[T](self, directory: DataDir, work: Callable[[], T]) -> T:
         directory.must_not_be_stuck()
         try:
             return await self._env.run_blocking(work, directory.path)

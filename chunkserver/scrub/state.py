@@ -11,8 +11,6 @@ PASS: {"began_ns": N, "ended_ns": N or 0, "replicas": N, "bytes": N, "found": N}
 nanoseconds since 1970. Handles are decimal. If the file cannot be used, a new pass begins.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Any

@@ -7,8 +7,6 @@ After each read there is a pause. It is long enough for both of these rules:
   slow, or has many small replicas.
 """
 
-from __future__ import annotations
-
 from dfs.config import ChunkserverLimits
 
 _WINDOW_S = 5.0  # seconds over which the busy time and the rate are measured

@@ -17,14 +17,11 @@ After an error that proves neither, such as a lack of descriptors, it waits and 
 Readers report data that does not match (`CheckBlocks`). These blocks are verified at once.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -47,7 +44,6 @@ from dfs.tasks import backoff
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _BLOCKS_PER_TURN = 16  # blocks that are verified before others get the turn
 # After so many seconds the wall clock is read again, since it may have been set.
@@ -263,7 +259,7 @@ class Walk:
         length_bytes = self._store.find(handle).length_bytes if self._store.has(handle) else 0
         return layout.block_bits(0, layout.block_count(length_bytes))
 
-    async def _read(self, work: Callable[[], T], size_bytes: int) -> T:
+    async def _read[T](self, work: Callable[[], T], size_bytes: int) -> T:
         """Read in a thread, then pause. This is not client work, so it bypasses the disk's lane."""
         clock, lane = self._env.clock, self._directory.lane
         started = clock.monotonic()

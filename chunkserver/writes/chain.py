@@ -13,8 +13,6 @@ This module does no I/O; `data_path` moves the data. A link is a server of the c
   (`chain_waits`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 import trio

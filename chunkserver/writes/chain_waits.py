@@ -9,8 +9,6 @@ Each server judges only the next link. When that times out, all requests that wa
 progress reports never keep a sender waiting for ever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from chunkserver.disk.chunk_queues import Turn

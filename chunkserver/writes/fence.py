@@ -25,8 +25,6 @@ bring back old data under the same version. So from each sender only the newest 
 client is identified by its session, and another link by its identity.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 

@@ -13,8 +13,6 @@ Invariants:
 After any failure the client repeats each write as a `WriteChunk`, which finds the server at fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from contextlib import suppress
 from functools import partial

@@ -5,8 +5,6 @@ as many. So each length of the remaining chain has its own window. With one wind
 the chains A-B-C, B-C-A and C-A-B could fill them all, and wait for each other for ever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from chunkserver.writes.chain import Window, blame

@@ -8,8 +8,6 @@ is not part of a snapshot taken meanwhile. So it fences the replicas that may di
 been killed. Then they serve nobody, and the others are preferred as the source of their resync.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Puts an alert about a mass change into words, for `dfs status` and the admin pages."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from datetime import UTC, datetime

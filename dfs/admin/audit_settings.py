@@ -5,8 +5,6 @@ its own files. A directory of shard 0 without a quota can get a volume of any sh
 a rename of which that shard never learns. So while one is audited, the others record everything.
 """
 
-from __future__ import annotations
-
 import errno
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ with the operators' settings and their progress (`ServerRepair`: mode, remaining
 periods). Without the latter all servers count as in service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any

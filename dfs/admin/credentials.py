@@ -3,8 +3,6 @@
 A secret is drawn here, and never sent to a server.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Joins the leaders' estimates of durability into the cluster's, and puts them into words. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from dfs.admin.formatting import duration

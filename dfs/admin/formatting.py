@@ -3,8 +3,6 @@
 It also has the one sentence that both `dfs status` and a refused write say.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Sequence
 

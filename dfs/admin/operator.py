@@ -1,7 +1,5 @@
 """Who changes the cluster: a command, or an administrator's page."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from dfs.client import Client

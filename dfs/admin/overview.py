@@ -4,8 +4,6 @@ The operators' commands use an `Overview` to check a change, and then request it
 The leader checks it, too. The first check only gives better error messages.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dfs.admin import chunkservers

@@ -1,7 +1,5 @@
 """What a cluster has in reserve: which failures it survives, and how much more fits. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dfs.admin.chunkservers import held_on, unit_of

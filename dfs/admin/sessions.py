@@ -1,7 +1,5 @@
 """Lists the clients' sessions, and ends one."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from dfs.admin.operator import Operator

@@ -4,8 +4,6 @@ Commands write these to every shard. This is for a new shard, and for one that h
 It can be repeated. `dfs.rules.namespace.shared_settings` says what has to be alike.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.admin import audit_settings

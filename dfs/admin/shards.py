@@ -1,7 +1,5 @@
 """Adds and removes shards, and finds their masters, for `dfs shard` and `--shard`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 

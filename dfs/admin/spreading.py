@@ -4,8 +4,6 @@ Unlike `dfs volume create`, this never takes over a directory that exists. A vol
 last, so nobody sees it without its owner and mode.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 

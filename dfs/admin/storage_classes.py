@@ -1,7 +1,5 @@
 """Storage classes as people see them: their names, their settings and what they save. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dfs.admin.formatting import duration, human_bytes, table

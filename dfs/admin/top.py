@@ -4,8 +4,6 @@ Servers only count (`dfs.net.rpc.load`). Rates are the difference between two sa
 servers.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -3,18 +3,12 @@
 Invariant: it is within its bounds after every call, so a value above them is not kept at all.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 
-class LruCache(Generic[K, V]):
+class LruCache[K: Hashable, V]:
     """Lookups return None for a missing key. Callers say how many bytes each value takes."""
 
     def __init__(self, *, most_entries: float = math.inf, most_bytes: float = math.inf) -> None:

@@ -1,16 +1,11 @@
 """Remembers a bounded number of things for a limited time."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 
 from dfs.runtime.clock import Clock
 
-K = TypeVar("K", bound=Hashable)
 
-
-class Recent(Generic[K]):
+class Recent[K: Hashable]:
     """The `most` latest keys that were noted within `seconds`."""
 
     def __init__(self, clock: Clock, *, seconds: float, most: int) -> None:

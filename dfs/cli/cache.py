@@ -4,8 +4,6 @@ These commands are further users of the cache file (`dfs.client.disk_cache`), so
 mounts and gateways run or not. Only `warm` needs the cluster.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import os

@@ -1,7 +1,5 @@
 """`dfs completion`: prints the script with which a shell completes dfs commands and options."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

@@ -3,10 +3,8 @@
 One command works in one folder, so no plain file is copied or moved in or out by the servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 from dfs.cli.exits import Exit
 from dfs.cli.outcome import Outcome
@@ -17,10 +15,8 @@ from dfs.library.encrypted import EncryptedBackend
 from dfs.remote.crypt import keyring
 from dfs.remote.crypt.marks import SCHEME
 
-R = TypeVar("R")
 
-
-def run(target: Target, work: Callable[[FileSession], Awaitable[R]], paths: Sequence[str]) -> R:
+def run[R](target: Target, work: Callable[[FileSession], Awaitable[R]], paths: Sequence[str]) -> R:
     """Returns the work's exit code. It is 4 if a listing has left out what does not decrypt."""
     name = _folder_of(paths)
     found, folder, left_out = location.locate(SCHEME + name), keyring.get(name), Outcome()

@@ -13,8 +13,6 @@
 141  the reader of standard output has ended (as in `dfs ls | head`)
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.errors import Code, Failure

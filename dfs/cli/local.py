@@ -1,12 +1,10 @@
 """`dfs local`: starts, stops and shows a whole cluster on this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import trio
@@ -23,8 +21,6 @@ from dfs.local.up import UpOptions, up
 from dfs.messages.classes import NAME
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
-
-R = TypeVar("R")
 
 _root_option = click.option(
     "--root",
@@ -142,7 +138,7 @@ def _root(path: str | None) -> Root:
     return Root(os.path.realpath(os.path.expanduser(path or default_root())))
 
 
-def _run(work: Callable[[Env], Awaitable[R]]) -> R:
+def _run[R](work: Callable[[Env], Awaitable[R]]) -> R:
     return trio.run(work, RealEnv("local"))
 
 

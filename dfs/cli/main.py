@@ -6,8 +6,6 @@ chunkserver, mount) are found through the entry points `dfs.commands`, because d
 these packages.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

@@ -4,8 +4,6 @@ Each ends after some seconds, or earlier once it has done enough. So all of them
 as long on every file system, and need at most `SPACE_BYTES` of it.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Types for numbers in options and arguments, with limits that messages and files can hold."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import Any

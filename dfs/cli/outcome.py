@@ -5,8 +5,6 @@ Each failure is printed at once, and the command goes on.
 A failure that would affect every other file, too (the cluster cannot be reached), ends the command.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

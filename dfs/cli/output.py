@@ -5,8 +5,6 @@ bytes that are not UTF-8 are shown as \\xNN. Results go to standard output, ever
 standard error.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

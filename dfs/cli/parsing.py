@@ -4,8 +4,6 @@ click keeps only the last value of an option that is given twice, so `--path A -
 out A without a word. Here such a line is refused, unless the option takes several values.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from typing import Any

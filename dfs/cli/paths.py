@@ -12,8 +12,6 @@ cluster is refused.
 No mount is accessed, except to ask whose it is. That is answered even while the masters are away.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

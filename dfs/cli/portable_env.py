@@ -1,14 +1,9 @@
 """The few parts of an `Env` that the file commands use with a gateway. `RealEnv` needs Linux."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 
 class PortableEnv:
@@ -17,7 +12,7 @@ class PortableEnv:
     def __init__(self) -> None:
         self.clock = self.random = self
 
-    async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_blocking[T](self, work: Callable[[], T], lane: str = "") -> T:
         return await trio.to_thread.run_sync(work)
 
     async def sleep(self, seconds: float) -> None:

@@ -4,8 +4,6 @@ The bar shows the number of bytes, the rate, the remaining time and the last fil
 not counted before, since that could take long. So the total grows as files are found.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Summaries are the JSON of `dfs.files.rewind.summary`, which the small installation lacks.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -16,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import click
 import trio
@@ -27,7 +25,6 @@ from dfs.config.times import FORMS, shown
 from dfs.errors import Code, Failure, printable
 from dfs.remote.rest import RestClient
 
-F = TypeVar("F", bound=Callable[..., Any])
 Summary = dict[str, Any]
 
 LISTED, LISTED_BY_GATEWAY = 20, 1000
@@ -70,7 +67,7 @@ class Options:
         return sys.maxsize if self.dry_run or self.as_json else LISTED
 
 
-def with_options(command: F) -> F:
+def with_options[F: Callable[..., Any]](command: F) -> F:
     """Decorator: adds the fields of `Options`."""
     options = (
         click.option(

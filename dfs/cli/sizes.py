@@ -1,7 +1,5 @@
 """Parses sizes on the command line: 500M, 1.5T, 4096. `dfs.config.units` has the units."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.config import units

@@ -20,7 +20,7 @@ import functools
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, cast
 
 import click
 
@@ -43,8 +43,6 @@ if TYPE_CHECKING:
     from dfs.messages.shards import Shards
     from dfs.runtime import Env
 
-P = ParamSpec("P")
-R = TypeVar("R")
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
 ASK_S = 3.0  # for a master to say which shards there are
 SHARD = click.IntRange(0, LAST_SHARD)
@@ -88,7 +86,7 @@ class EncryptedSession:
 
 
 FileSession = PlainSession | EncryptedSession
-Work = Callable[Concatenate[CommandSession, P], Awaitable[int | None]]
+type Work[**P] = Callable[Concatenate[CommandSession, P], Awaitable[int | None]]
 
 
 @dataclass(frozen=True)
@@ -141,7 +139,7 @@ class Target:
             not self.config_path and location.gateway_url()
         )
 
-    def run_on_files(self, work: Callable[[FileSession], Awaitable[R]], *paths: str) -> R:
+    def run_on_files[R](self, work: Callable[[FileSession], Awaitable[R]], *paths: str) -> R:
         """Like `run`, but through the environment's gateway if no cluster is configured.
 
         `paths` are the arguments for the cluster. They may be in an encrypted folder.
@@ -154,7 +152,9 @@ class Target:
             return self.run(work)
         return self.run_at(location.locate(self.config_path), work)
 
-    def run_at(self, found: location.Location, work: Callable[[PlainSession], Awaitable[R]]) -> R:
+    def run_at[R](
+        self, found: location.Location, work: Callable[[PlainSession], Awaitable[R]]
+    ) -> R:
         """Like `run`, at this cluster or gateway instead of the chosen one."""
         if not found.url:
             return dataclasses.replace(self, config_path=found.config).run(work)
@@ -162,7 +162,7 @@ class Target:
 
         return trio.run(_on_gateway, found, self.timeout_s, work)
 
-    def run(self, work: Callable[[CommandSession], Awaitable[R]]) -> R:
+    def run[R](self, work: Callable[[CommandSession], Awaitable[R]]) -> R:
         """Connect to the cluster, do the work, and disconnect. Returns the work's result."""
         if location.is_small_installation():
             raise Failure(Code.CONFIG, f"this command {location.NEEDS_FULL}")
@@ -179,7 +179,7 @@ class Target:
             raise
 
 
-Command = Callable[Concatenate[Target, P], int | None]
+type Command[**P] = Callable[Concatenate[Target, P], int | None]
 
 
 def _quiet_logs() -> None:
@@ -190,7 +190,7 @@ def _quiet_logs() -> None:
     logging.basicConfig(level=level, format="%(name)s: %(message)s")
 
 
-async def _on_cluster(
+async def _on_cluster[R](
     env: Env,
     settings: config.Client,
     work: Callable[[CommandSession], Awaitable[R]],
@@ -216,7 +216,7 @@ async def _on_cluster(
         return result
 
 
-async def _on_gateway(
+async def _on_gateway[R](
     found: location.Location, timeout_s: float, work: Callable[[PlainSession], Awaitable[R]]
 ) -> R:
     from dfs.cli.portable_env import PortableEnv
@@ -226,7 +226,7 @@ async def _on_gateway(
         return await work(WebSession(cast("Env", PortableEnv()), backend))
 
 
-def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P, R]:
+def cluster_options[**P, R](command: Callable[Concatenate[Target, P], R]) -> Callable[P, R]:
     """Decorator: adds the options for the cluster. The function's first argument is a Target."""
 
     @click.pass_context
@@ -243,14 +243,14 @@ def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P,
     return named
 
 
-def in_session(
+def in_session[**P](
     work: Work[P],
 ) -> Callable[P, int]:
     """Decorator: like `cluster_options`, but with an open session. The result None is success."""
     return cluster_options(_with_session(work))
 
 
-def _with_session(work: Work[P]) -> Callable[Concatenate[Target, P], int]:
+def _with_session[**P](work: Work[P]) -> Callable[Concatenate[Target, P], int]:
     @functools.wraps(work)
     def command(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         return target.run(lambda session: work(session, *args, **kwargs)) or Exit.OK
@@ -261,7 +261,7 @@ def _with_session(work: Work[P]) -> Callable[Concatenate[Target, P], int]:
 # -- shards
 
 
-def shard_options(
+def shard_options[**P](
     command: Command[P], *, repeats: bool = False, changes: bool = False
 ) -> Callable[P, int]:
     """Decorator: like `cluster_options`, for one shard. Without `--shard` that is shard 0."""
@@ -357,22 +357,22 @@ def _combined(first: Any, others: list[_Answer]) -> object:
     ]
 
 
-def each_shard_options(command: Command[P]) -> Callable[P, int]:
+def each_shard_options[**P](command: Command[P]) -> Callable[P, int]:
     """Decorator: like `shard_options`, but by default the command runs for each shard in turn."""
     return shard_options(command, repeats=True)
 
 
-def each_shard_change_options(command: Command[P]) -> Callable[P, int]:
+def each_shard_change_options[**P](command: Command[P]) -> Callable[P, int]:
     """Decorator: like `each_shard_options`, but a server that is named is that of one shard."""
     return shard_options(command, repeats=True, changes=True)
 
 
-def in_shard(work: Work[P]) -> Callable[P, int]:
+def in_shard[**P](work: Work[P]) -> Callable[P, int]:
     """Decorator: like `shard_options`, but with an open session."""
     return shard_options(_with_session(work))
 
 
-def in_each_shard(work: Work[P]) -> Callable[P, int]:
+def in_each_shard[**P](work: Work[P]) -> Callable[P, int]:
     """Decorator: like `each_shard_options`, but with an open session."""
     return each_shard_options(_with_session(work))
 

@@ -1,7 +1,5 @@
 """The options that take a moment. `dfs.config.times` reads it, in the zone of this machine."""
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Shows the drawbacks of a command before it acts. A person is asked, and a script needs --yes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

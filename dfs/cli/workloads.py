@@ -5,8 +5,6 @@ the work ends after a number of them or after some seconds. What is to be durabl
 the function returns.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

@@ -8,8 +8,6 @@ A time belongs to the row that was read. It does not count any more once the ino
 changed, because the change (utimensat(2), say) may have set another time.
 """
 
-from __future__ import annotations
-
 import enum
 import logging
 import stat

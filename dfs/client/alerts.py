@@ -3,8 +3,6 @@
 `shard` is the client of one shard, from `Client.client_of` or `Client.clients`.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client import Client

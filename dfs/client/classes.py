@@ -4,8 +4,6 @@ Applying and compacting are requests that the client repeats until nothing is le
 under a new leader, and end with the client.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import stat

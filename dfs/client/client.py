@@ -4,15 +4,13 @@ Every call is repeated over failovers for `limits.retry_for_s`. Calls of a hard 
 sync are repeated without end. `Files`, the base class, tracks the open files.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import stat
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from msgspec.structs import replace
 
@@ -67,7 +65,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 SILENCE_S = 3.0  # without an answer of the masters, until an earlier answer will do
 SPACE_S = 1.0  # for which an answer about the whole cluster's free space is good
@@ -392,7 +389,7 @@ class Client(Files):
         self._space = found, self.shared.env.clock.monotonic() + SPACE_S
         return found
 
-    async def unless_silent(self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
+    async def unless_silent[T](self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
         """The answer of `ask`, or an earlier one, `last`, while no master answers."""
         if last is not None:
             is_first = self.shared.leader.waits_for_first
@@ -481,7 +478,7 @@ class Client(Files):
             move = ExpectCopyMove(source.inode, rename.new_parent, rename.new_name, uid)
             await self.cluster_call(move)
 
-    async def _answer(self, answer: T) -> T:
+    async def _answer[T](self, answer: T) -> T:
         """Return the answer to a change that was carried out here, once that is allowed."""
         if self.shared.sync:
             await self.shared.commit()
@@ -682,7 +679,7 @@ class Client(Files):
         return received.message
 
     @overload
-    async def cluster_call(
+    async def cluster_call[T](
         self,
         message: Message,
         answer: type[T],

@@ -6,8 +6,6 @@ finds their paths. A directory's name is looked for in its parent. Nothing leads
 names, so files that were changed in place are looked for in all entries, a page at a time.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable

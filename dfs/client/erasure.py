@@ -1,7 +1,5 @@
 """Plans and begins erasures, and asks for their reports. The leader does the work."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from dfs.client.client import Client

@@ -5,8 +5,6 @@ matter. Nothing is noted or sent unless the leader asks for it, which it does wh
 idle files on (`master.packs.idleness`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ Of `limits.remembered_files` closed files the history is kept. Older files are s
 it, and evicted.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

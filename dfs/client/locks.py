@@ -9,8 +9,6 @@ Owns the locks that programs hold and wait for. Invariants:
   are committed (`FileLocking.publish`). Until then it is told the file's `claim`.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math
@@ -19,7 +17,6 @@ from collections.abc import Awaitable, Callable, Collection, Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -51,7 +48,6 @@ from dfs.runtime.shielding import run_shielded
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 Holding = tuple[int, LockKind, int]  # an inode, and the kind and owner of locks in it
 
 
@@ -189,7 +185,7 @@ class FileLocking:
 
         return await self._in_turn(file, work)
 
-    async def _in_turn(self, file: _File, work: Callable[[], Awaitable[T]]) -> T:
+    async def _in_turn[T](self, file: _File, work: Callable[[], Awaitable[T]]) -> T:
         """Do work that asks the leader. Once begun, it ends even if the caller is cancelled."""
 
         async def run() -> T:

@@ -1,7 +1,5 @@
 """The counters of a client, which `dfs.client.metrics` reads."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.daemon.metrics.instruments import TimingsByName

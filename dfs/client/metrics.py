@@ -1,7 +1,5 @@
 """A client's metrics and its readiness, read from its parts when somebody asks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import Metric

@@ -1,7 +1,5 @@
 """`open_client`: begins a client's session, and writes out what is left at its end."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -4,20 +4,16 @@ A gateway acts as root or as a share's maker, too. So the `Origin` of the runnin
 its operations. It also collects the request's events, which `dfs.files.audit.events` sends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from dfs.messages.audit import DEVICE_MARK, LINK_MARK, NOBODY
 from dfs.net.rpc.codec import Message
 
-M = TypeVar("M", bound=Message)
 NOTED_MAX = 10_000  # events of one request
 
 
@@ -87,7 +83,7 @@ def note_read_of_version(inode: int, directory: int, name: bytes) -> None:
         note("read", directory, name, "an earlier version")
 
 
-def stamped(message: M) -> M:
+def stamped[M: Message](message: M) -> M:
     """Return a message whose `caller` has the origin."""
     if (origin := _current.get()) is None or (caller := getattr(message, "caller", None)) is None:
         return message

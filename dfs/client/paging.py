@@ -1,19 +1,15 @@
 """Reads a long answer page by page: a directory, or any list that a server sends in parts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
-from typing import Generic, Protocol, Self, TypeVar
+from typing import Protocol, Self
 
 from dfs.messages.metadata import DirectoryEntry, DirectoryPage
 
-R = TypeVar("R")
-P = TypeVar("P")
 PAGE_ENTRIES = 1024
 
 
-class Pages(Generic[R, P]):
+class Pages[R, P]:
     """The answers of `ask`. `following` returns the request after a page; None after the last."""
 
     def __init__(

@@ -4,10 +4,7 @@ The masters end a session whose answered change breaks them (`master.access.chan
 with the cluster key has no such object.
 """
 
-from __future__ import annotations
-
 import errno
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -19,9 +16,6 @@ from dfs.net.rpc.codec import Message
 from dfs.rules.namespace import flags, rights
 from dfs.rules.namespace.records import Inode
 from dfs.rules.namespace.refusals import refusal
-
-M = TypeVar("M", bound=Message)
-Change = TypeVar("Change", bound=Operation)
 
 
 class ClientRights:
@@ -38,7 +32,7 @@ class ClientRights:
             self._stand_in = acting
         return acting
 
-    def mapped(self, message: M) -> M:
+    def mapped[M: Message](self, message: M) -> M:
         """Return the message with the caller as whom the credential acts."""
         caller: Credentials | None = getattr(message, "caller", None)
         if caller is None:
@@ -48,7 +42,7 @@ class ClientRights:
         acting = rights.mapped(self.credential, caller)
         return message if acting == caller else replace(message, caller=acting)
 
-    def checked(self, operation: Change) -> Change:
+    def checked[Change: Operation](self, operation: Change) -> Change:
         """Return the mapped operation. Raises EROFS and EPERM."""
         rights.check_operation(self.credential, operation)
         return self.mapped(operation)

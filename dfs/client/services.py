@@ -4,8 +4,6 @@ A router's `shared` is that of shard 0, which is wrong for the files of any othe
 not use it, as a house rule checks. Each function here says which shard it concerns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 from dfs import config as configuration

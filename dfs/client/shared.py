@@ -1,11 +1,9 @@
 """The parts of one client that all its files use: connections, session, leases, limits."""
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Awaitable, Callable, Collection
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import trio
 
@@ -46,8 +44,6 @@ from dfs.net.rpc import Endpoint, Pool
 from dfs.net.rpc.buffers import BufferPool
 from dfs.net.rpc.retry import Backoff, retry
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 BUFFERED_S = 0.25  # under a rate limit, a client buffers the allowance of so much time
 IDLE_BUFFERS = 8  # for reads; a stream frees one for each that it takes
@@ -228,7 +224,7 @@ class Shared:
         """Return when what earlier sessions had not committed is replayed, or set aside."""
         await self.leader.until_resumed()
 
-    async def patiently(self, ask: Callable[[], Awaitable[T]], *, clients: bool = True) -> T:
+    async def patiently[T](self, ask: Callable[[], Awaitable[T]], *, clients: bool = True) -> T:
         """Return what `ask` learns from the masters. A hard client asks until they answer.
 
         Unless `clients` is set, it does not wait like that for another client's rows or locks: that
@@ -246,7 +242,7 @@ class Shared:
 
         return await retry(ask, recover)
 
-    async def in_time(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def in_time[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """Return what `ask` returns. Raises UNAVAILABLE after `Sessions.patience_s`."""
         patience_s = self.sessions.patience_s
         with self.env.clock.move_on_after(patience_s):

@@ -11,8 +11,6 @@ Invariants:
   cached chunk locations and its preallocated chunks before it writes again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import count
 

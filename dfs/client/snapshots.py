@@ -7,8 +7,6 @@ A change goes to all shards, under the same name (S9). Shard 0 takes and removes
 So it shows none that others have yet to take, and a removal that has ended early can be repeated.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ was. Others find it if it was in the same directory, and they could list that an
 then. A snapshot does not say in which other directory a file was, nor thus who could reach it.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterable

@@ -10,8 +10,6 @@ configuration can be shown to others.
 `loader` reads the files, with `toml_text`, `units` and `unknown_keys`. `key_file` reads the keys.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

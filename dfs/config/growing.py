@@ -1,7 +1,5 @@
 """Defaults that grow with the number of disks. A value from a file is always taken as it is."""
 
-from __future__ import annotations
-
 import enum
 
 

@@ -18,8 +18,6 @@ The whole line is the secret. A running process keeps its credential.
 Invariant: a keyring has at least one key. An unusable file changes nothing.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -5,8 +5,6 @@ values in quotes. This module checks each value against the type of its field. A
 (`Failure` CONFIG) that names the file, the key, and what would be right.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import math
@@ -14,7 +12,7 @@ import os
 import re
 import types
 import typing
-from typing import Any, TypeVar
+from typing import Any
 
 from dfs.config import text_file, toml_text, units, unknown_keys
 from dfs.errors import Code, Failure
@@ -22,7 +20,6 @@ from dfs.layout import LAST_SHARD
 
 log = logging.getLogger(__name__)
 
-C = TypeVar("C")
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -98,7 +95,7 @@ _MAY_BE_ZERO = frozenset(
 )
 
 
-def load(cls: type[C], path: str, **instead: str | None) -> C:
+def load[C](cls: type[C], path: str, **instead: str | None) -> C:
     """Read a TOML file into `cls`. Relative paths in it are relative to the file's directory.
 
     `instead`: values of the command line that replace those of the file, or None. Raises
@@ -133,7 +130,7 @@ def _shape(cls: type) -> unknown_keys.Shape:
     }
 
 
-def from_table(cls: type[C], table: dict[str, Any], about: str) -> C:
+def from_table[C](cls: type[C], table: dict[str, Any], about: str) -> C:
     """Convert a parsed table of known keys to a dataclass. `about` names the table's origin."""
     hints = typing.get_type_hints(cls)
     fields = {f.name: f for f in dataclasses.fields(typing.cast(Any, cls))}
@@ -299,7 +296,7 @@ def _check_master_ids(masters: dict[str, str], own: int, about: str) -> None:
         raise Failure(Code.CONFIG, text)
 
 
-def _with_absolute_paths(made: C, base: str) -> C:
+def _with_absolute_paths[C](made: C, base: str) -> C:
     changes: dict[str, Any] = {}
     for name in ("key_file", "data_dir"):
         if hasattr(made, name):

@@ -5,8 +5,6 @@ systems. Other encodings are refused: a guess could turn a password or a path in
 No error shows the contents.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,8 +6,6 @@ nothing. A time that the clocks showed twice means the first one, and one that t
 refused. So is all that could mean two days or two zones.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo

@@ -4,8 +4,6 @@
 quotes, spaces or ``` from a web page, text without quotes.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 import unicodedata

@@ -5,8 +5,6 @@ and `df -h` show them. Upper and lower case are equal. A number without a unit h
 key or option: bytes or seconds. A comma is never guessed at, since 1,500 means two numbers.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from fractions import Fraction

@@ -4,8 +4,6 @@ Such a key is refused with its likely cause: a misspelling, a place under the wr
 new name.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Mapping
 from typing import Any

@@ -10,8 +10,6 @@ a second or more. A process where thousands of tasks wait therefore runs `in_sho
 searches old objects only when the process has become larger.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Awaitable, Callable

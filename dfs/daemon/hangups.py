@@ -7,8 +7,6 @@ the signal blocked: the systemd units use `env --block-signal=HUP`, and `dfs.loc
 `hold`.
 """
 
-from __future__ import annotations
-
 import signal
 
 

@@ -11,8 +11,6 @@ next line says that further ones are only counted. Their number is written befor
 any kind after the interval, or at the end of the process.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections import OrderedDict

@@ -15,8 +15,6 @@ A gateway's caches of file data, inodes and documents are outside of the budget,
 their own. `tests/http/test_resident.py` compares the estimates with real gateways under load.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

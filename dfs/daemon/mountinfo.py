@@ -7,8 +7,6 @@ Fields of a line: mount id, parent id, major:minor, root, mountpoint, options, o
 a lone `-`, file system type, source, more options. Blanks and backslashes are octal escapes.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -8,8 +8,6 @@ process reads its configuration again (`dfs.daemon.reloading`); this signal neve
 otherwise.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import math

@@ -6,12 +6,10 @@ this module changes values in it. A change takes effect if the code reads the va
 them, because they need a restart. A file with a mistake changes nothing.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from dfs.config import Chunkserver, Client, Master
 from dfs.config.growing import AtLeast
@@ -21,7 +19,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-C = TypeVar("C", Master, Chunkserver, Client)
 
 LANE = "configuration"
 # Keys that are read at each use. But a value can only change from or to 0 with a restart.
@@ -90,7 +87,7 @@ CHANGEABLE = frozenset(
 )
 
 
-class Reloading(Generic[C]):
+class Reloading[C: (Master, Chunkserver, Client)]:
     """The configuration of a process, and the function that reads it. Raises Failure(CONFIG)."""
 
     def __init__(self, read: Callable[[], C]) -> None:

@@ -1,7 +1,5 @@
 """Finds out what a server reports about its own key file and address (`Setup`)."""
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 

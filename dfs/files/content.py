@@ -11,8 +11,6 @@ place. `Version` never returns bytes from before and after such a write:
   written one then, so the next attempt reads a clone.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 a tree, which its caller begins under a temporary name.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Sequence

@@ -9,14 +9,12 @@ Gateways read documents from leased rows. So none uses an old one, and none has 
 has not changed.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 import msgspec
 
@@ -32,8 +30,6 @@ from dfs.rules.namespace.paths import HIDDEN
 from dfs.rules.namespace.rights import insufficient
 from dfs.rules.namespace.storage_classes import key_of, when_restored
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 ATTEMPTS = 50  # attempts to change a document that others change, too
 BUSY = "others change this all the time; try again"
@@ -63,7 +59,7 @@ def _note(inode: int) -> None:
 
 
 @dataclass(slots=True)
-class _Read(Generic[T]):
+class _Read[T]:
     """A decoded document, and its file's row, which shows whether it is still current."""
 
     stamp: Stamp
@@ -72,7 +68,7 @@ class _Read(Generic[T]):
     size_bytes: int
 
 
-class Documents(Generic[T]):
+class Documents[T]:
     """Documents of one type. Each is a file `NAME` in a directory, or `NAME/leaf`.
 
     The cache holds `kept_bytes`. A document takes `decoded` times its length.

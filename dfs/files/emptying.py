@@ -1,7 +1,5 @@
 """Empties a file so that it can share the chunks of another one, which needs no free space."""
 
-from __future__ import annotations
-
 from dfs.files.user_files import Files
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.common import Attributes

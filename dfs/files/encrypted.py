@@ -4,8 +4,6 @@ Only the S3 gateway decrypts. Every other access method refuses such a file, so 
 the ciphertext for the document. `dfs.gateway.s3.store.record` describes the attribute.
 """
 
-from __future__ import annotations
-
 import errno
 import zlib
 from collections.abc import Awaitable, Callable

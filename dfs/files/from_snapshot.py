@@ -5,8 +5,6 @@ with several names is rewritten in place, so that all of them get the old state.
 replaced in one step. Contents that were in an encrypted class return to one.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The leader knows only what is committed. Reading an inode or a directory makes a
 commit first, so callers pass inodes that they have just looked up.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from itertools import groupby

@@ -4,8 +4,6 @@ The replacement is a new file. It takes over what `cp` would leave unchanged: ow
 permissions, ACL and extended attributes.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -9,8 +9,6 @@ Web gateways do it where a note `web-saving/HOUR-FOLDER` says that temporary nam
 hour. A note is committed before the first of these, so further files in that folder cost nothing.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import stat

@@ -4,8 +4,6 @@
 is another matter: `dfs.files.inheritance`. Nothing is committed here.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

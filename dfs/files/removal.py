@@ -5,8 +5,6 @@ removal began, so that the tree comes back as one. A name that others remove mea
 Listings are in the directory's own order, in which the client reads ahead. Nothing is committed.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple

@@ -10,8 +10,6 @@ Nothing is committed here: `Files.commit` does that. `dfs.files.leftovers` remov
 names of killed processes.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable

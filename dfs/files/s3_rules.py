@@ -12,8 +12,6 @@ Root on a mount makes and restores backups. It reads ciphertext, adds files, and
 objects, which then lose their version ids, but not the files that S3 itself has written.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

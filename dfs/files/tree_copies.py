@@ -4,8 +4,6 @@ A snapshot has no capabilities, so its copy has none. Large files share their ch
 What has another storage class than its directory keeps it, so no copy lacks its key.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import AsyncIterator
 

@@ -7,8 +7,6 @@ The memory follows the tree's depth and its hard links. Nothing is committed.
 The file commands copy by paths, also to local disks and gateways: `dfs.cli.files.transfer`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from contextlib import nullcontext

@@ -4,8 +4,6 @@ A tree is surveyed first, so a missing permission is found before anything has c
 removed name by name, from the bottom up. The trash keeps all of it for the full time.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncGenerator, Callable, Sequence

@@ -4,8 +4,6 @@ When a change is answered it is durable: `finish` returns when the data is on al
 `commit` when the names are. A new file has a hidden name until it is whole.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import math

@@ -5,8 +5,6 @@ that is cancelled may or may not have had its effect. `dfs.library.blocking` run
 coroutines without an event loop: they may await nothing but `Wait`.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import operator
@@ -25,7 +23,7 @@ from collections.abc import (
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import trio
 
@@ -39,8 +37,6 @@ from dfs.library.records import Changes, Entry, Matches, Snapshot, Stat, Version
 from dfs.rules.namespace.paths import HIDDEN, join, parent_of
 from dfs.rules.search_query import PAGE_MAX, Condition, SearchQuery, nanoseconds_of
 
-T = TypeVar("T")
-C = TypeVar("C", "File", "FileSystem")
 Path = str | bytes | os.PathLike[str]
 Wait = Callable[[Future[Any]], Awaitable[Any]]
 
@@ -80,7 +76,7 @@ def connection_to(
         raise os_error(failure) from None
 
 
-class Opening(Generic[C]):
+class Opening[C: (File, FileSystem)]:
     """A file or a file system that is being opened. Await it, or use it in `async with`."""
 
     def __init__(self, opening: Callable[[], Awaitable[C]]) -> None:
@@ -97,7 +93,7 @@ class Opening(Generic[C]):
         await self._opened.close()
 
 
-async def _wait(future: Future[T]) -> T:
+async def _wait[T](future: Future[T]) -> T:
     """Wait in the caller's event loop."""
     if not trio.lowlevel.in_trio_task():
         import asyncio
@@ -175,14 +171,14 @@ class File:
         self._is_replacement = False
         self._error: OSError | None = None
 
-    async def _run(self, work: Callable[[], Awaitable[T]], *, allowed: bool = True) -> T:
+    async def _run[T](self, work: Callable[[], Awaitable[T]], *, allowed: bool = True) -> T:
         if self.closed:
             raise ValueError("I/O operation on closed file")
         if not allowed:
             raise io.UnsupportedOperation("the file's mode does not allow that")
         return await self._fs._run(lambda _: work(), self.name, loop=self._loop)
 
-    async def _change(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _change[T](self, work: Callable[[], Awaitable[T]]) -> T:
         if not self.flags.writes:
             raise io.UnsupportedOperation("the file is not open for writing")
         try:
@@ -284,7 +280,7 @@ class FileSystem:
         self._files = weakref.WeakSet[File]()
         self._feeds: dict[tuple[Backend, bytes, str | None], Feed] = {}
 
-    async def _run(
+    async def _run[T](
         self, work: Work[T], *paths: Path, loop: Loop | None = None, is_shielded: bool = False
     ) -> T:
         """Run work in the connection's thread. If it `is_shielded`, cancelling does not stop it."""
@@ -298,7 +294,7 @@ class FileSystem:
             raise
         return result
 
-    async def _change(self, work: Work[T], *paths: Path) -> T:
+    async def _change[T](self, work: Work[T], *paths: Path) -> T:
         async def durably(backend: Backend) -> T:
             async with backend.durably():
                 return await work(backend)

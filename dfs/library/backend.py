@@ -4,8 +4,6 @@ Paths are bytes and start at the cluster's root. Everything runs under trio and 
 with a message that names the path. Changes are durable at the end of `Backend.durably`.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Sequence

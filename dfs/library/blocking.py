@@ -4,23 +4,18 @@ It runs the coroutines of `dfs.library.aio` in the caller's thread, where they n
 blocks until the connection's thread has answered. So no event loop is needed or disturbed.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
-from typing import IO, Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import IO, Any, Concatenate, Self
 
 from dfs.library import aio
 from dfs.library.aio import Path
 from dfs.library.connection import Connection
 from dfs.library.location import Location
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 BUFFER_BYTES = 256 << 10
 
@@ -44,14 +39,14 @@ def connect(
     return fs
 
 
-async def _block(future: Future[T]) -> T:
+async def _block[T](future: Future[T]) -> T:
     try:
         return future.result()
     finally:
         future.cancel()  # after Ctrl-C
 
 
-def complete(call: Awaitable[T]) -> T:
+def complete[T](call: Awaitable[T]) -> T:
     """Return the result of a call that never suspends."""
     try:
         call.__await__().send(None)
@@ -61,7 +56,7 @@ def complete(call: Awaitable[T]) -> T:
     raise AssertionError("a blocking call has suspended")
 
 
-def _blocking(
+def _blocking[**P, T](
     method: Callable[Concatenate[aio.FileSystem, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[FileSystem, P], T]:
     @functools.wraps(method, assigned=("__name__", "__qualname__", "__doc__"))

@@ -1,7 +1,5 @@
 """The open files of the cluster's backend: one version to read, a file in place, a replacement."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client import OpenFile

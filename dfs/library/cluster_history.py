@@ -1,7 +1,5 @@
 """Trash, versions, snapshots and changes for the cluster's backend, in the library's records."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Searches below a path as the user of this process, for the library and for `dfs search`."""
 
-from __future__ import annotations
-
 import errno
 import posixpath
 import stat

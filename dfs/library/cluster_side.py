@@ -1,7 +1,5 @@
 """The cluster's end of a copy: paths and messages around `dfs.files`, which reads and replaces."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping

@@ -5,8 +5,6 @@ its own loop: a child made by fork connects anew, and never touches what it has 
 ends when the connection is closed or collected, or when the process exits.
 """
 
-from __future__ import annotations
-
 import atexit
 import errno
 import logging
@@ -17,7 +15,7 @@ import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -27,8 +25,7 @@ from dfs.library.location import Location
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
-Work = Callable[[Backend], Awaitable[T]]
+type Work[T] = Callable[[Backend], Awaitable[T]]
 
 
 def os_error(failure: Failure, path: str | None = None, other: str | None = None) -> OSError:
@@ -78,7 +75,7 @@ class Loop:
         """Whether this is the loop's thread. The garbage collector may run finalizers there."""
         return threading.get_ident() == self._thread.ident and not self.is_inherited
 
-    def submit(self, work: Work[T], *, is_shielded: bool = False) -> Future[T]:
+    def submit[T](self, work: Work[T], *, is_shielded: bool = False) -> Future[T]:
         """Begin work. Cancelling the future cancels it, unless it `is_shielded`."""
         future, scope = Future[T](), trio.CancelScope()
         if self.is_inherited:
@@ -158,14 +155,14 @@ class Loop:
         for scope in self._scopes:
             scope.cancel()
 
-    def _begin(self, work: Work[T], future: Future[T], scope: trio.CancelScope) -> None:
+    def _begin[T](self, work: Work[T], future: Future[T], scope: trio.CancelScope) -> None:
         if self.is_over:
             self._fail(future, self._error or _closed())
         else:
             self._scopes[scope] = None
             self._nursery.start_soon(self._do, work, future, scope)
 
-    async def _do(self, work: Work[T], future: Future[T], scope: trio.CancelScope) -> None:
+    async def _do[T](self, work: Work[T], future: Future[T], scope: trio.CancelScope) -> None:
         try:
             with scope:
                 if not self._ready.is_set():
@@ -184,7 +181,7 @@ class Loop:
             if self.is_over and not self._scopes:
                 self._idle.set()
 
-    def _fail(self, future: Future[T], error: Exception) -> None:
+    def _fail[T](self, future: Future[T], error: Exception) -> None:
         with suppress(InvalidStateError):
             future.set_exception(error)
 

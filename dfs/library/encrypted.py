@@ -4,8 +4,6 @@ Only encrypted names, contents and attributes pass to the inner backend. The key
 (E1). What does not decrypt is reported (E4).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

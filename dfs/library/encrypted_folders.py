@@ -4,8 +4,6 @@ Nothing that is read here can weaken the encryption (E1). It only keeps a device
 a folder whose members could not read the files.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import aclosing
 

@@ -4,8 +4,6 @@ Reads decrypt only the blocks that they need. Writes go to a temporary local fil
 encrypt all of it anew and replace the cluster's file, so that never has two encryptions (E3).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 

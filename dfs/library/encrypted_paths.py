@@ -3,8 +3,6 @@
 No path leads out of the folder: `..` is resolved by the text, and symbolic links are not followed.
 """
 
-from __future__ import annotations
-
 import binascii
 import errno
 import stat

@@ -5,8 +5,6 @@ An exception that leaves its `with` block drops it. If a file cannot be saved wh
 told, a warning says so.
 """
 
-from __future__ import annotations
-
 import io
 import warnings
 from collections.abc import Callable

@@ -4,8 +4,6 @@ All renames are planned and checked before the first. Nothing is removed, except
 that the renames have emptied. A rename replaces only a file that was there during the planning.
 """
 
-from __future__ import annotations
-
 import errno
 import posixpath
 from typing import Any

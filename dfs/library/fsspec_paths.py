@@ -8,8 +8,6 @@ own rules, with these invariants:
 - No two sources get one target, and no source is overwritten before its turn.
 """
 
-from __future__ import annotations
-
 import errno
 import glob
 import os

@@ -1,7 +1,5 @@
 """Finds the holes of a file that is being copied, so that the copy has them, too."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 

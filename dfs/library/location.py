@@ -7,8 +7,6 @@ a user who cannot read its key, and before both files in the small installation.
 `crypt://NAME` is reached the way in which it was unlocked, whatever the environment names.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from dataclasses import dataclass, field, replace

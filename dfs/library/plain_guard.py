@@ -4,8 +4,6 @@ It goes by the directory that gets the name. So it also holds deep in a copied t
 symlink.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client import Client

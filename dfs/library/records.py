@@ -1,7 +1,5 @@
 """The values that the library returns. Times are nanoseconds since 1970 UTC."""
 
-from __future__ import annotations
-
 import stat
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Work on several paths that is the same for every backend: walking, and making parents."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -4,8 +4,6 @@ Each change is durable when it is answered. A gateway follows no symbolic link, 
 here, by the text of the path.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

@@ -4,8 +4,6 @@ A gateway takes only whole files. So writes go to a temporary local file, which 
 and close. Reads are requests for ranges of one version.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import tempfile

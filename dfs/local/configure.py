@@ -5,8 +5,6 @@ chunkservers, `up` writes a smaller number of copies than usual. When there are 
 it raises that number. And it sets the tiers that the user gives it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

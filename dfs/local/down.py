@@ -1,7 +1,5 @@
 """`dfs local down`: unmounts and stops the cluster, chunkservers before masters, or removes it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Sequence

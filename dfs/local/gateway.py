@@ -1,7 +1,5 @@
 """Starts the S3 gateway of a local cluster, and creates its first key."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -13,8 +13,6 @@ process without a pid file. The launcher ends when its standard input is closed.
 it has started continue.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -14,8 +14,6 @@ ROOT/run/master-1.json      its pid and start time (`processes`)
 ROOT/shard-1/               a further shard: the same layout, with ROOT's key
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ ENOTCONN. If the process hangs, calls never return. So this process never access
 Child processes do, with a time limit.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -4,8 +4,6 @@ The masters make that directory for root. It is given away once, and only if its
 still theirs. An empty file in ROOT records that, so a later chown stays, also one back to root.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -8,8 +8,6 @@ process ends.
 Pid file, ROOT/run/NAME.json: {"pid": int, "started_ticks": int, "boot": text}
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Waits until started processes work, and reports the last log lines of one that ends early."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -1,7 +1,5 @@
 """`dfs local status`: lists the processes and mounts of the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 

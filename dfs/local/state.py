@@ -13,8 +13,6 @@ Mounts keep their numbers, so their logs and pid files keep their names. If this
 data is lost, but `dfs local` does not know any more how the cluster was started.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

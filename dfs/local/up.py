@@ -3,8 +3,6 @@
 It can be repeated at any time, and then starts only what is missing.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Starts the web gateway and the search process of a local cluster, and makes its first account."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

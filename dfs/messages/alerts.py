@@ -3,8 +3,6 @@
 `master.history.mass_changes` raises them, and `master.state.activity.alerts` has their records.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

@@ -1,7 +1,5 @@
 """The audit trail. Wire ids 670 to 679. `master.state.activity.audit` has its queue."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"

@@ -4,8 +4,6 @@ This is also how packed data travels compressed. A request names chunks, never a
 and an answer has only segments of these chunks.
 """
 
-from __future__ import annotations
-
 from dfs.messages.chunks import ReadChunk
 from dfs.net.rpc.codec import Message
 from dfs.net.rpc.problem import Problem

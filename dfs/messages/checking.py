@@ -6,8 +6,6 @@ exists only in the memory of one leader. NO_SESSION means that this leader does 
 the command then starts it again. All these requests may be repeated.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

@@ -25,8 +25,6 @@ Errors: STALE_VERSION, NO_REPLICA, CORRUPT, DISK (errno EIO, ENOSPC, EROFS; `det
 of the server concerned), CHAIN_BROKEN (`detail` is the address of the server that failed).
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

@@ -1,7 +1,5 @@
 """Requests about storage classes. Wire ids 510 to 529, 600."""
 
-from __future__ import annotations
-
 import re
 
 from dfs.messages.common import Credentials

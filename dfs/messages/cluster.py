@@ -6,8 +6,6 @@ pages, and then sends heartbeats. The master sends its own requests over the sam
 snapshots.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.messages.alerts import Alert

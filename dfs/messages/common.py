@@ -1,7 +1,5 @@
 """Messages that several protocols share. Wire ids 1 to 19."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

@@ -5,8 +5,6 @@ Wire ids 1200 to 1218, 1300 and 1302.
 A `Credential` is what a machine may do. `common.Credentials` are the user of one operation.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.messages.common import Credentials

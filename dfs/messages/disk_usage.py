@@ -5,8 +5,6 @@ compression and deduplication. `master.usage.disks` has the rules. The leader se
 to servers whose `DiskReport` says that they know them.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum, StrEnum
 
 from dfs.messages.packs import Place

@@ -4,8 +4,6 @@ All requests but `FindErased` need the cluster key. A request concerns one clust
 several can be merged: their counts add up, and a place has the highest of its states.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 

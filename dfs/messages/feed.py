@@ -3,8 +3,6 @@
 `master.state.activity.feed` has the records behind it.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Attributes
 from dfs.net.rpc.codec import Message
 

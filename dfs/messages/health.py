@@ -4,8 +4,6 @@ A chunkserver appends its `Evidence` to each heartbeat. Only a server that has s
 other messages. Nothing here is stored.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 STUCK_S = 2.5  # without progress for so long, a disk is stuck: every caller has given up by then

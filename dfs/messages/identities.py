@@ -5,8 +5,6 @@ inode. The inode that has it now is its *holder*. `master.state.identities` has 
 requests that change something are also commands of the log, and can be repeated.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 OTHER_SHARD = 0  # in place of an inode

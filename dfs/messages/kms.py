@@ -3,8 +3,6 @@
 No message contains a key, plain or wrapped. Chunkservers report with their heartbeats (`Storage`).
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 REPORT_S, SILENT_S = 5.0, 20.0

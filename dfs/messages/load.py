@@ -1,7 +1,5 @@
 """What each client has asked of a server, for `dfs top`. Wire ids 1220 to 1222."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

@@ -3,8 +3,6 @@
 Wire ids 100 to 109, 89 and 690.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

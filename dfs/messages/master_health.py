@@ -1,7 +1,5 @@
 """What masters measure of each other. Wire ids 1620 to 1639."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

@@ -5,8 +5,6 @@ answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (
 `Refused`. Changes travel in `Submit`.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from dfs.messages.common import Attributes, Done, Refused

@@ -4,8 +4,6 @@
 Masters store `Site` as it is encoded here.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.messages.classes import StorageClass

@@ -1,6 +1,4 @@
-"""From an inode to its names. Wire ids 330 to 334. `master.state.files.name_index` has the records."""
-
-from __future__ import annotations
+"""From an inode to its names. Wire ids 330 to 334. `master.state.files.name_index` stores them."""
 
 from dfs.net.rpc.codec import Message
 

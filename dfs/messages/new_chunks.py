@@ -3,8 +3,6 @@
 `dfs.client.chunks.write_batches` sends it, and `chunkserver.writes.new_replicas` answers it.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 CHUNKS_MAX = 16  # in one message; more could make a slow disk seem stalled

@@ -10,8 +10,6 @@ Answers: creating operations and `SetAttributes` answer `Attributes` of the inod
 `AllocateChunks` and the like answer `ChunkMap` (in `metadata`), the others `Done`.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import TypeGuard
 
@@ -430,7 +428,7 @@ class InheritQuota(Message, tag=38):
 
 
 class TakeRoom(Message, tag=39):
-    """Reserve a part of a quota, which the session may use by itself. See `master.state.quotas.quota_rules`.
+    """Reserve a part of a quota, which the session may use by itself. See `master.state.quotas`.
 
     `more_files` and `more_bytes` are useful but not required. With `back` the session gives that
     much back instead; with no amounts, all that it has. Answers `RoomTaken`, or EDQUOT.

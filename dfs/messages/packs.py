@@ -7,8 +7,6 @@ counts only once the leader has committed it (`master.packs.jobs`).
 Sets of items are encoded as in `dfs.rules.chunk.item_sets`.
 """
 
-from __future__ import annotations
-
 from dfs.messages.classes import StorageClass
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.net.rpc.codec import Message

@@ -1,7 +1,5 @@
 """Requests of operators about quotas. Wire ids 77 to 79."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

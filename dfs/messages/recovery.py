@@ -1,7 +1,5 @@
 """Requests of operators about metadata dumps and the recovery of a cluster. Wire ids 190 to 194."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

@@ -3,8 +3,6 @@
 Wire ids 1950 to 1959, from level 22 on.
 """
 
-from __future__ import annotations
-
 from dfs.messages.locks import FileLocks
 from dfs.net.rpc.codec import Message
 

@@ -4,8 +4,6 @@ None of these changes anything, and none is stored. Snapshots are named by their
 the present. `dfs.files.rewind` has the rules.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import field

@@ -5,8 +5,6 @@ can remove data. What the requests of a volume may name is checked by `master.ac
 `chunkserver.access.token_checks`.
 """
 
-from __future__ import annotations
-
 import errno
 from types import MappingProxyType
 

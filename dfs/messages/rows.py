@@ -3,8 +3,6 @@
 Wire ids 90 to 97. `docs/internals/leases.md` describes the protocol.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from dfs.messages.metadata import ChunkLocation

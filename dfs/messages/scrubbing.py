@@ -1,7 +1,5 @@
 """Scrub and quarantine: requests of operators to the chunkservers. Wire ids 155-159, 185-189."""
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

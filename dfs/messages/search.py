@@ -3,8 +3,6 @@
 A search process reports to the leader, where gateways and commands find its address.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Credentials
 from dfs.net.rpc.codec import Message
 

@@ -4,8 +4,6 @@ Wire ids 98, 99, 250 to 254, 483, 1741 and 1742.
 Answers have a bounded size: sessions come in pages, and only the most important inodes are listed.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

@@ -1,7 +1,5 @@
 """Shards and junctions (`docs/internals/subsystems.md`). Wire ids 1500-1509, 1581."""
 
-from __future__ import annotations
-
 import enum
 
 from dfs.net.rpc.codec import Message

@@ -4,8 +4,6 @@
 has asked for them with `RegisterOpens.follows_sizes`.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 

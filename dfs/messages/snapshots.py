@@ -4,8 +4,6 @@
 records.
 """
 
-from __future__ import annotations
-
 from dfs.net.rpc.codec import Message
 
 BEFORE_REWIND, ON_ALERT = "rewind", "alert"

@@ -4,8 +4,6 @@ Wire ids 260 to 269, 335, 337, 338, 400 to 409, and 1720 to 1724.
 `master.state.trash` explains what is kept, and for how long.
 """
 
-from __future__ import annotations
-
 import enum
 
 from dfs.messages.common import Attributes, Credentials

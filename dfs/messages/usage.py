@@ -3,8 +3,6 @@
 Bytes are those of files, as `du` counts them: before replication, compression and deduplication.
 """
 
-from __future__ import annotations
-
 from dfs.messages.disk_usage import DiskUsage
 from dfs.net.rpc.codec import Message
 

@@ -1,7 +1,5 @@
 """Volumes: directories that credentials open. Wire ids 1250 to 1259, 1743."""
 
-from __future__ import annotations
-
 import enum
 
 from dfs.messages.shards import Hold

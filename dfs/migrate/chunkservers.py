@@ -17,8 +17,6 @@ recognize old copies of a disk by it. So that file survives a rollback: the dire
 converted again under the same masters. The old version ignores it.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import re

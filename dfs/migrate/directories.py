@@ -4,8 +4,6 @@ A directory given is a data directory, or the root of a `dfs local` cluster with
 directories. All are locked and checked before the first is changed.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Mapping, Sequence
 

@@ -9,8 +9,6 @@ which may be all that were announced.
 A damaged slot stays one, but gets the new number: it must not look like another version's.
 """
 
-from __future__ import annotations
-
 import struct
 
 from dfs.rules.chunk.checksums import checksum

@@ -8,8 +8,6 @@ Raft's tables, of which old and new ones have the same formats: `journal` (# ind
 kind, body), `members`, and `raft` ("term": [term, vote], "applied", "commit", and more).
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections import Counter

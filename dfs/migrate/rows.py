@@ -23,8 +23,6 @@ The old state does not say how many blocks of a chunk are holes, so all up to th
 as used. The next write to the chunk corrects that.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from collections.abc import Iterator

@@ -9,15 +9,12 @@ A mirror keeps replicas that no master knows for a minute at least. So the block
 memory first, and a chunk that is not staged soon after its first write is given up.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import nullcontext
 from functools import partial
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -52,7 +49,6 @@ from dfs.tasks import parallel
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 CHUNKS_AT_ONCE, PIECES_AT_ONCE = 32, 8
 MEMORY_BYTES = 2 * CHUNK_BYTES
@@ -60,7 +56,9 @@ STAGE_WITHIN_S = 0.75 * UNKNOWN_GRACE_MIN_S
 UNREADABLE_S, AGAIN_S = 600.0, 10.0  # until a chunk that the source cannot read lands as lost
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
+async def for_each[T](
+    items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int
+) -> None:
     """Do the work for all items, several at a time. Raises the first Failure."""
     await parallel.for_each(items, work, at_once=at_once)
 

@@ -5,8 +5,6 @@ encrypts must not be stored unencrypted, so for that the mirror needs an encrypt
 name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dfs.errors import Code, Failure, printable

@@ -4,8 +4,6 @@ The source chooses ranges of a few dozen rows, and sends a digest for each. It c
 of their chunks, or the data too: a writer that died may have changed a chunk, and no row.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import pairwise

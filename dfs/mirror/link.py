@@ -4,12 +4,9 @@ A lost packet halves the rate of its TCP connection, so there are several. Nothi
 site sends is trusted: what cannot be decoded within a bound is BAD_MESSAGE.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from compression import zstd
 from itertools import cycle
-from typing import TypeVar
 
 import trio
 
@@ -22,8 +19,6 @@ from dfs.net.rpc.codec import Message, decode_as, encode
 from dfs.rules.levels import OURS, Release
 from dfs.runtime import Env
 from dfs.runtime.network import Buffer
-
-M = TypeVar("M", bound=Message)
 
 ROLE = "mirror"
 CONNECTIONS, ZSTD_LEVEL = 4, 3
@@ -65,7 +60,9 @@ class Link:
         self._free_at = 0.0  # monotonic: when what has arrived is within the limit
         self.received_bytes = 0
 
-    async def ask(self, message: Message, answer: type[M], *, is_limited: bool = True) -> M:
+    async def ask[M: Message](
+        self, message: Message, answer: type[M], *, is_limited: bool = True
+    ) -> M:
         """Return the other site's answer. Raises its Failure, or that of the connection."""
         while is_limited and (wait_s := self._free_at - self._clock.monotonic()) > 0:
             await self._clock.sleep(wait_s)
@@ -90,7 +87,7 @@ class Link:
         return Failure(failure.code, text, errno=failure.errno, detail=failure.detail)
 
 
-def _unpacked(payload: Buffer, answer: type[M]) -> M:
+def _unpacked[M: Message](payload: Buffer, answer: type[M]) -> M:
     decompressor = zstd.ZstdDecompressor()
     try:
         encoded = decompressor.decompress(payload, ANSWER_MAX_BYTES)

@@ -4,8 +4,6 @@ A problem is logged once, stands in `dfs status` while it lasts, and changes not
 ends only for a mistake at its start.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ Blocks are those of a chunk as a reader sees it, filled up with zeros to its ful
 that the source cannot read is answered with CORRUPT.
 """
 
-from __future__ import annotations
-
 from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
 from dfs.messages.credentials import CredentialRecord, RetainedLimits

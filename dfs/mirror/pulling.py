@@ -7,8 +7,6 @@ A verification goes on between rounds, each part at the mark that has landed by 
 does not add to the lag. If it finds a difference, a round compares all and repairs it.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -4,8 +4,6 @@ A mark's token says which moment; `PRESENT` is that of a mirror. Both sites hash
 functions, and without their own handles. So equal hashes mean equal rows and equal chunks.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -1,7 +1,5 @@
 """Answers the other site. It can read marks and ask for the next one, and nothing else (M5)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from functools import partial

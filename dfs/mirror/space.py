@@ -6,8 +6,6 @@ age. That is repeated each time the free space has halved. So a mirror with noth
 only a few times before it reports that it is full.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

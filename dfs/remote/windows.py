@@ -1,7 +1,5 @@
 """What Windows does differently with local files, for the sync client and the file commands."""
 
-from __future__ import annotations
-
 import glob
 import ntpath
 import os

@@ -38,8 +38,6 @@ After a release, drop the rows of `LEVELS` below its level, and the checks that 
 true outside of the state machine.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dfs import __version__

@@ -4,8 +4,6 @@ The command, the REST interface and the library all make a `SearchQuery`, so the
 limits and errors. Keys and values are bytes, and are never normalized.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Usually no task waits. Then `notify_all` costs almost nothing.
 """
 
-from __future__ import annotations
-
 import trio
 
 

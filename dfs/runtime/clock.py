@@ -4,8 +4,6 @@ Two nodes' clocks may differ and drift, so only durations measured on one node a
 exception is `wall_ns`, which people see in timestamps.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Protocol
 

@@ -6,8 +6,6 @@ task that started them. The simulator sets it for every task of a node. A real p
 `activate` once before it starts its event loop.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 from dfs.runtime.env import Env

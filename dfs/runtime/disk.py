@@ -6,8 +6,6 @@ disk. Errors are `OSError` with the errno of the system call. Data survives a po
 `disk_errors` says what an errno means.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

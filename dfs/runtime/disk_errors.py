@@ -12,8 +12,6 @@ Invariants:
 What follows from a cause is up to the caller.
 """
 
-from __future__ import annotations
-
 import errno
 from enum import Enum, auto
 

@@ -4,17 +4,13 @@ Several nodes may run in one process (in the simulator). So there are no module 
 node gets its own `Env`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import NoReturn, Protocol, TypeVar
+from typing import NoReturn, Protocol
 
 from dfs.runtime.clock import Clock
 from dfs.runtime.disk import Disk
 from dfs.runtime.network import Network
-
-T = TypeVar("T")
 
 
 class Random(Protocol):
@@ -28,7 +24,7 @@ class Random(Protocol):
 
     def randrange(self, stop: int) -> int: ...
 
-    def shuffled(self, items: list[T]) -> list[T]:
+    def shuffled[T](self, items: list[T]) -> list[T]:
         """Return a shuffled copy."""
         ...
 
@@ -70,7 +66,7 @@ class Env(Protocol):
     @property
     def random(self) -> Random: ...
 
-    async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_blocking[T](self, work: Callable[[], T], lane: str = "") -> T:
         """Run work that may wait for the disk, without blocking the event loop.
 
         The real environment uses a worker thread. The simulated one waits for a virtual delay and
@@ -79,7 +75,7 @@ class Env(Protocol):
         """
         ...
 
-    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+    async def run_short[T](self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
         """Like `run_blocking`, for work that is usually quick, but may hang.
 
         The event loop may wait up to `block_s` for it, which is cheaper than being woken. So this
@@ -87,7 +83,7 @@ class Env(Protocol):
         """
         ...
 
-    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_abandonable[T](self, work: Callable[[], T], lane: str = "") -> T:
         """Like `run_blocking`, but a cancelled caller goes on at once, while the work may not end.
 
         The work keeps its place in the lane until it does.

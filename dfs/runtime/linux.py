@@ -8,8 +8,6 @@ module calls the running machine's C library instead.
 Invariant: nothing that Python has is replaced.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -5,8 +5,6 @@ when it is free, which takes longer than most operations on a file. Waiting task
 the order of their requests. The lock is not reentrant: a task that takes it twice waits for ever.
 """
 
-from __future__ import annotations
-
 import trio
 
 

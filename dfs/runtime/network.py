@@ -8,8 +8,6 @@ Errors: a dead peer or a broken stream raises `OSError` with the system's errno.
 reported as 0 by `recv_nowait` and as `EOFError` by `recv_exactly`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

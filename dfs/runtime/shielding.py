@@ -4,19 +4,14 @@ A program may be killed at any moment. Work that changes other nodes in several 
 between two of them, or nobody would know what was done.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
 from dfs.errors import Code, Failure
 
-T = TypeVar("T")
 
-
-async def run_shielded(
+async def run_shielded[T](
     nursery: trio.Nursery, work: Callable[[], Awaitable[T]], *, waits: bool = False
 ) -> T:
     """Do the work in the nursery, and return what it returns, or raise its Failure.

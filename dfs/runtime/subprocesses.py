@@ -8,8 +8,6 @@ A request is one packet on the server's standard input: JSON `[timeout in second
 the two files. The answer is one byte, 0 for success.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

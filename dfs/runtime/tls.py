@@ -17,8 +17,6 @@ HTTP and the simulator use this stream. RPC between real processes uses its comp
 `dfs.runtime.real.tls`, if that is built.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

@@ -31,8 +31,6 @@ Programs that do not know the log would miss what is in it. So the log is used o
 file has a format that they refuse (`may_log`).
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 import threading

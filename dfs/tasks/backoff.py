@@ -4,8 +4,6 @@ Callers choose the first and the longest delay. `dfs.net.rpc.retry` adds jitter,
 clients may repeat at the same moment.
 """
 
-from __future__ import annotations
-
 DOUBLINGS_MAX = 64  # more would overflow at some point, and exceed every limit anyway
 
 

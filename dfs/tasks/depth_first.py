@@ -5,15 +5,11 @@ recursion, and the memory follows the tree's depth: one unfinished listing for e
 `dfs.files.walk.Walk` is its usual form, for the cluster's files as one user sees them.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
-from typing import Generic, Self, TypeVar
-
-T = TypeVar("T")
+from typing import Self
 
 
-class DepthFirst(Generic[T]):
+class DepthFirst[T]:
     """Iterates over all nodes below `top`. `entries` lists those for which `is_folder` holds.
 
     With `revisits`, each folder is yielded again after its entries, while `is_leaving` is true.

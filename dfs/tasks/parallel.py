@@ -3,19 +3,15 @@
 No task outlives the call. An expected error is raised by itself, never in a group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sized
-from typing import Literal, TypeVar
+from typing import Literal
 
 import trio
 
 from dfs.errors import Failure
 
-T = TypeVar("T")
 
-
-async def for_each(
+async def for_each[T](
     items: Iterable[T],
     work: Callable[[T], Awaitable[object]],
     *,

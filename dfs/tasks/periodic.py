@@ -9,8 +9,6 @@ Invariants:
 `dfs.daemon.metrics.jobs` publishes the counts. `master.periodic` has the stricter rule of masters.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import NoReturn

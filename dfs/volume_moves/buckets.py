@@ -5,8 +5,6 @@ folder, and renamed into place once the move is decided. The originals then go i
 their own shard. An upload cannot go on in a read-only volume, so it needs no hold.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the volume at a path, and refuses a move that cannot succeed. It changes nothing."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Neither tree may change meanwhile. So a repeated command finds the same successo
 not be stored. The memory follows the number of directories and identities.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import stat

@@ -5,8 +5,6 @@ S3's records are stamped anew, since they name an inode. Only the times of the l
 birth differ, and folders lose WebDAV's note of earlier names.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

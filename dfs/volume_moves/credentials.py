@@ -5,8 +5,6 @@ stored before the target's masters take it, and the old one is revoked last. A r
 replaces a new secret whose predecessor is not revoked yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 
 from msgspec.structs import replace

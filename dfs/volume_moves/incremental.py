@@ -11,8 +11,6 @@ A changed file is copied whole, and so is a renamed file or tree. What is known 
 in memory, a few hundred bytes for each name.
 """
 
-from __future__ import annotations
-
 import errno
 import operator
 import stat

@@ -8,8 +8,6 @@ An abort may stall while a later move runs. So it looks up what it will remove, 
 record, and then works on those inodes. The masters refuse its holds, and keep a later move's mark.
 """
 
-from __future__ import annotations
-
 import errno
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Their locks would stay in the old copy, and exclude nobody from the new one. Onc
 read-only, its leader grants no more (`master.locks.volumes`), so what is found then is complete.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.admin.formatting import counted

@@ -1,7 +1,5 @@
 """Finds what a move cannot keep, and who uses the volume, so that operators know beforehand."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ These are the gateways' records (`dfs.files.records`), and the audited folders. 
 repeated.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.admin import audit_settings

@@ -1,7 +1,5 @@
 """What the removal of a shard takes with it: snapshots' contents, and records about its files."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

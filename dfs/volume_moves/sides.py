@@ -1,7 +1,5 @@
 """One shard as a move uses it: its folder there, holds, and the removal of copies."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.admin import quota_trees

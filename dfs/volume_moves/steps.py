@@ -10,8 +10,6 @@ released only after `ABORTED`, and the copy only after `SWITCHED`. Each step is 
 next. A repeated command begins the copy anew, or finishes a move that is decided.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The other name is `volume` in the move's folder. Each of the two is a directory 
 clients get a new inode for the name, and snapshots keep the old one.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from dfs.client import Client

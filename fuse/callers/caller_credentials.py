@@ -13,8 +13,6 @@ counts as a member of no group. The price: a call that began before another moun
 away may still succeed.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -6,14 +6,12 @@ not expect that a signal which they survive interrupts a call on a file. So the 
 looks at the processes whose requests have been waiting for a while.
 """
 
-from __future__ import annotations
-
 import errno
 import signal
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 
 import trio
 
@@ -21,9 +19,6 @@ from dfs.runtime import Clock
 from fuse.callers.processes import shows_own_pids
 from fuse.calls import pid_of_caller
 from fuse.errors import refusal
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 LOOK_S = 1.0
 KILLED = 1 << (signal.SIGKILL - 1)  # the kernel turns any signal that ends a process into this one
@@ -117,10 +112,7 @@ class _Asked(Protocol):
     def waiting(self) -> Waiting: ...
 
 
-A = TypeVar("A", bound=_Asked)
-
-
-def killable(
+def killable[A: _Asked, **P, T](
     function: Callable[Concatenate[A, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[A, P], Coroutine[Any, Any, T]]:
     """Have a method raise EINTR once the program that waits for it is killed.

@@ -10,8 +10,6 @@ chmod or rename. Then it may not cache the directory's attributes, and so asks f
 enters. A mapped caller gets that answer only once the names are invalidated.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

@@ -9,8 +9,6 @@ the mount nor the one that unmounts it. So two rules hold:
   only if it has exactly that identity.
 """
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Iterable, Mapping

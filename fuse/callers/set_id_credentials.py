@@ -9,8 +9,6 @@ with set-id bits.
 keeps the bits, and others lose them. So root without CAP_FSETID is passed on as another user.
 """
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

@@ -7,8 +7,6 @@ keeps its lease, and a recall invalidates it. The time here only lets unused lea
 Invariant: an inode leaves the list only together with an invalidation, or when it is forgotten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import chain
 

@@ -5,8 +5,6 @@ Uncached ones cost a request for every path that leads through the directory. So
 contested for as long as the others have been changing it, within bounds. Times are monotonic.
 """
 
-from __future__ import annotations
-
 CONTESTED_MIN_S = 0.05
 CONTESTED_S = 5.0  # at most; also the longest gap between two changes that count as one series
 

@@ -8,8 +8,6 @@ mount answers. So closed files need little state. The first open keeps the pages
 changed the file and this client has a lease. Otherwise it has the kernel drop them.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

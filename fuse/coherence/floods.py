@@ -9,8 +9,6 @@ No other fill may be refused. A thread blocks on a fill that it needs, so a fill
 if its thread has sent a later one.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

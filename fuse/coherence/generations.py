@@ -6,8 +6,6 @@ number, for which the kernel makes a new inode. A generation lasts until the ker
 the number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

@@ -7,8 +7,6 @@ aborts the connection. If it lacks the permission, it fails the remaining reques
 Resumable mounts need no guard, since their next process answers the request.
 """
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import os

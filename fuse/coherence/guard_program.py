@@ -4,8 +4,6 @@ Its arguments are the mount's pid and the mount point. Its standard output is th
 `abort`, or else the mount's descriptor of /dev/fuse. It does nothing while the mount lives.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

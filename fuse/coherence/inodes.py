@@ -7,8 +7,6 @@ directory's lock.
 Everything here blocks, and may send requests to the mount. Never call it in the event loop.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

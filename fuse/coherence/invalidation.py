@@ -11,8 +11,6 @@ wait for one. Notices about the pages and sizes of open files bypass the queue (
 The kernel answers ENOENT for a name or inode that it does not know. That is as good as success.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import mmap

@@ -19,8 +19,6 @@ to a LINK, or before Linux 6.16 to a SETATTR, that an invalidation has overtaken
 have a timeout of zero.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import stat

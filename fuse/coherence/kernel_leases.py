@@ -5,8 +5,6 @@ breaks them when a program on this machine opens the file for writing. So after 
 tries such an open, if /proc/locks lists a lease on the file. No other mount waits for that.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from contextlib import suppress

@@ -5,8 +5,6 @@ inode has changed since the request. So its size may be any that it was told sin
 correction. A FUSE notification can only raise a size. To lower one, the mount forces a GETATTR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The lease of an open file, as a mount needs it. See `dfs.client.file.lease`."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from dfs.client.rows.file_users import FileUser

@@ -1,7 +1,5 @@
 """Tells the leader whether this mount lacks root or host pids, which weakens its guarantees."""
 
-from __future__ import annotations
-
 import os
 
 from dfs.client import Client

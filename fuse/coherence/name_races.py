@@ -13,8 +13,6 @@ answer has brought it the new count first, it may reach zero, and `link` then fa
 So all answers have the old count until the removal is answered.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

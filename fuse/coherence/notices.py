@@ -9,8 +9,6 @@ Some notices have already taken effect when they block. The kernel does not repo
 mount polls the state of the sending thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -14,21 +14,16 @@ A drop has no timeout, since giving up would leave stale pages. The times in thi
 fairness and speed.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from dfs.runtime.broadcast import Broadcast
 from fuse.coherence.leases import Permit
 from fuse.coherence.notices import DropPages, Notices
 from fuse.coherence.ranges import ALL, Range, Ranges, around, in_pages, overlap
 from fuse.coherence.write_backs import WriteBacks
-
-T = TypeVar("T")
 
 REPLACE_AFTER_S = 0.001  # until a notice that may be blocked is sent again; doubles each time
 REPLACE_AFTER_MAX_S = 0.1
@@ -107,7 +102,7 @@ class PageCache:
 
     # -- requests that lock pages
 
-    async def fill(
+    async def fill[T](
         self,
         pages: Range,
         lease: Permit,

@@ -26,8 +26,6 @@ A direct write blocks fills of its range, drops the pages there, and only then c
    mount reads the thread's system call from /proc.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress

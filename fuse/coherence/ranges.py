@@ -1,7 +1,5 @@
 """Ranges of a file's bytes, and sets of them. Pure."""
 
-from __future__ import annotations
-
 import mmap
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ kernel is known to have the new values, unless the mount cannot open the file
 (`fuse.coherence.inodes`).
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Attributes
 from fuse.coherence.notices import End, Notices, RenewRights, Rights
 

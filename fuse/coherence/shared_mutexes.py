@@ -5,8 +5,6 @@ waits for one sleeps in its own kernel, where no other machine can wake it. Each
 the database open holds a lock on the file's first byte, so that lock is refused.
 """
 
-from __future__ import annotations
-
 import sys
 
 from dfs.messages.locks import Lock, LockKind

@@ -16,8 +16,6 @@ Invariants:
 - The kernel is only ever given sizes that the file has had.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable

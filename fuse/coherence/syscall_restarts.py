@@ -8,13 +8,11 @@ waits, and has had no effect, is withdrawn and answered with ESTALE:
 2. Before the kernel takes the lock again, it asks for the directory's attributes, to check
    permissions. The mount answers once the names are invalidated (`until_invalidated`).
 3. The second attempt is never answered with ESTALE, because the program would see that. This is not
-   needed either: `fuse.coherence.kernel_cache` lets the kernel cache no names of the directory meanwhile.
+   needed either: `kernel_cache` lets the kernel cache no names of the directory meanwhile.
 
 The kernel does not restart calls of its own threads (an NFS server), nor bind(2) of a socket. These
 are never withdrawn, so a recall that they block waits until the name expires in the kernel.
 """
-
-from __future__ import annotations
 
 import errno
 import math

@@ -4,8 +4,6 @@ A thread that waits for the lock of a page or an inode sleeps uninterruptibly, a
 One that waits for an answer of the mount sleeps interruptibly.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

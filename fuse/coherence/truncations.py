@@ -11,8 +11,6 @@ Nothing needs undoing: the parts of a write come one by one, so a failed call ha
 `fuse.handlers.space` handles the one case that cannot be recognised.
 """
 
-from __future__ import annotations
-
 from fuse.coherence.write_calls import UNKNOWN
 
 THREADS_MAX = 1024  # remembered for one file

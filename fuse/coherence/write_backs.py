@@ -14,8 +14,6 @@ drop write-backs are answered at once, and their data is queued here. Invariants
 The kernel's limit on dirty pages also limits the queue.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator

@@ -16,8 +16,6 @@ Invariants:
   call's next request is refused, and the kernel reports a short write.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Iterator

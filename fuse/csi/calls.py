@@ -1,12 +1,10 @@
 """What controller and node share: refusals, checks of requests, and work that outlasts its call."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -15,7 +13,6 @@ from fuse.csi.messages import MODES, VolumeCapability
 from fuse.lifecycle import options
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 Methods = dict[str, tuple[type, Callable[[Any], Awaitable[object]]]]  # by `SERVICE/METHOD`
 
 MOUNT_OPTIONS = {"sync", "ro", "rw", "noexec", "suid", "nosuid", "dev", "nodev", "nodiratime"}
@@ -108,7 +105,7 @@ class Jobs:
     def is_running(self, key: Hashable) -> bool:
         return key in self._running
 
-    async def run(self, key: Hashable, request: object, work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, key: Hashable, request: object, work: Callable[[], Awaitable[T]]) -> T:
         if (last := self._unreported.pop(key, None)) and last.error and last.request == request:
             raise last.error
         if key not in self._running:

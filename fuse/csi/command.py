@@ -1,7 +1,5 @@
 """`dfs csi run`."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

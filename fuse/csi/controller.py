@@ -1,13 +1,11 @@
 """Answers the calls of CSI's controller service. Each may be repeated, also to another process."""
 
-from __future__ import annotations
-
 import posixpath
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -27,7 +25,6 @@ from fuse.csi.calls import (
 from fuse.csi.server import answering
 from fuse.csi.volumes import Found, Record, Settings, Volumes, id_in, snapshots_in
 
-T = TypeVar("T")
 # Opens a session. It may get the inode of a volume that it is to claim (`fuse.resuming.writers`).
 Connect = Callable[..., AbstractAsyncContextManager[Volumes]]
 
@@ -68,7 +65,7 @@ class Controller:
         }
         return {f"csi.v1.Controller/{name}": method for name, method in methods.items()}
 
-    async def _job(self, id: str, request: object, work: Callable[[Volumes], Awaitable[T]]) -> T:
+    async def _job[T](self, id: str, request: object, work: Callable[[Volumes], Awaitable[T]]) -> T:
         async def run() -> T:
             async with self._connect() as volumes:
                 return await work(volumes)

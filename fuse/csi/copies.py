@@ -1,7 +1,5 @@
 """Copies a snapshot of a claim, with the extended attributes that pods and S3 need."""
 
-from __future__ import annotations
-
 from dfs.files.tree_copies import TreeCopier
 from dfs.files.user_files import Files
 from dfs.messages.common import Attributes

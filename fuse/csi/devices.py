@@ -11,8 +11,6 @@ of them does.
 All methods block.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

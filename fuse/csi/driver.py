@@ -1,7 +1,5 @@
 """One process of the driver, in the roles that it is given."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 Messages of the same form share a class. The numbers are those of the specification.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Annotated
 

@@ -4,15 +4,12 @@ The mount has the volume as its root and shows no snapshots, so no path leads ou
 unmounted before its data is durable.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -37,7 +34,6 @@ from fuse.resuming import writers
 from fuse.resuming.state import INIT, Wanted, this_boot, waiting_writes
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 _CAPABILITIES = {  # as the CSI specification names and numbers them
     "STAGE_UNSTAGE_VOLUME": 1,
@@ -228,7 +224,7 @@ class Node:
         return m.Stats((m.Usage(available, total, used, m.BYTES), inodes))
 
 
-async def _blocking(work: Callable[..., T], *arguments: object) -> T:
+async def _blocking[T](work: Callable[..., T], *arguments: object) -> T:
     """Run `work` in a thread of its own, so that a hung mount holds up no other call."""
     limiter = trio.CapacityLimiter(1)
     return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True, limiter=limiter)

@@ -4,8 +4,6 @@ A field is `Annotated[TYPE, NUMBER]`. TYPE is int, bool, str, `dict[str, str]`, 
 or a tuple of strings or messages. The schema is built from these, so no code is generated.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, is_dataclass
 from typing import Any, get_args, get_origin, get_type_hints

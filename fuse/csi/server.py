@@ -1,7 +1,5 @@
 """Serves gRPC on a Unix socket, and runs each call in the event loop."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable

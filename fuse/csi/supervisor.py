@@ -4,8 +4,6 @@ Two supervisors may run at once, as during an upgrade. The lock of a mount's dir
 process serves it.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -12,8 +12,6 @@ If ROOT is a spread directory, each new one is also a volume of dfs, in any shar
 the shard of its source, where it shares the chunks.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import posixpath

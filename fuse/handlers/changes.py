@@ -5,8 +5,6 @@ the kernel's link counts (`fuse.coherence.name_races`). Most names concern none 
 `Backend.is_plain` says so by one look-up. A new guard has to be added there, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pyfuse3

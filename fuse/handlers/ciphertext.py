@@ -9,8 +9,6 @@ The remembered beginnings (*notes*) are in an LRU cache. If the record cannot be
 fails.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.caches.lru import LruCache

@@ -1,7 +1,5 @@
 """Creates a file for a program. Its supplementary groups are looked up only after a refusal."""
 
-from __future__ import annotations
-
 import errno
 import os
 

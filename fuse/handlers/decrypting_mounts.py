@@ -6,8 +6,6 @@ write. Here a group that may read gets that permission back, as far as the defau
 A private file stays private.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -12,8 +12,6 @@ them as current at the time of its request. Attributes that were fetched earlier
 with an old size, and the kernel would truncate its pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pyfuse3

@@ -6,8 +6,6 @@ so they have the generation number 0, but see `fuse.coherence.generations`. In a
 snapshot's number.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import struct

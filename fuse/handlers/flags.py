@@ -4,8 +4,6 @@ The kernel checks the caller's permission before it sends the request. Older ker
 (`fuse.kernel`), so flags cannot be changed there.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Coroutine

@@ -4,8 +4,6 @@ A handle number is used once. `Handles` also counts the writers of each inode, b
 may be remembered only while this mount writes to a file.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

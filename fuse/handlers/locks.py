@@ -15,8 +15,6 @@ can change nothing until it releases it. A job is the holder's process group, as
 the holder's user, since a script's lock guards what the script's commands do.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import logging
@@ -160,7 +158,7 @@ class MountLocks:
             raise
 
     async def _join(self, inode: int, handle: int, lock: Lock, *, waits: bool) -> None:
-        """Take the lock, unless another machine uses this LMDB database (`fuse.coherence.shared_mutexes`)."""
+        """Take the lock, unless another machine uses this LMDB database (see `shared_mutexes`)."""
         was_in_use = self._is_in_use_here(inode)
         self._joining.append((inode, lock))
         try:

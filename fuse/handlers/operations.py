@@ -13,15 +13,13 @@ An inode that is gone (removed elsewhere, not open here) is answered with ESTALE
 for it by number. The kernel then looks the path up again.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 import pyfuse3
 import trio
@@ -96,7 +94,6 @@ from fuse.lifecycle.task_dump import describe_tasks
 log = logging.getLogger(__name__)
 
 Ctx = pyfuse3.RequestContext
-C = TypeVar("C", bound=caller_credentials.Change)
 STACKTRACE_NAME = b"fuse_stacktrace"
 NAMELESS = b"/"  # the name in the kernel's request for open(O_TMPFILE): see `_calls.c`
 CREATE_ATTEMPTS = 8  # a name may appear and vanish between two requests, but not for ever
@@ -673,7 +670,7 @@ class Operations(pyfuse3.Operations):
     async def _must_search_root(self, caller: Credentials) -> None:
         await self.root.must_permit(caller, EXECUTE)
 
-    async def _perform(self, operation: C, ctx: Ctx) -> Answer:
+    async def _perform[C: caller_credentials.Change](self, operation: C, ctx: Ctx) -> Answer:
         """Carry out a change. Repeat it with the caller's groups if they may help."""
         try:
             return await self.backend.perform(operation)

@@ -10,8 +10,6 @@ therefore encrypts too much, never too little. Memory is bounded: the oldest ent
 first. If the class cannot be set, the call fails and the names stay as they were.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from contextlib import AbstractAsyncContextManager, suppress

@@ -9,8 +9,6 @@ name, and that directory has one below `/.snapshots`. So this one and all direct
 second number for the kernel, their *twin*: the same with the bit `LINK`.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

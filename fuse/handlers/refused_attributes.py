@@ -1,7 +1,5 @@
 """Restates a change of attributes that the kernel has permitted and the master has refused."""
 
-from __future__ import annotations
-
 import stat
 
 from msgspec.structs import replace

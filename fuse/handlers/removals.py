@@ -12,8 +12,6 @@ The answer is a hint: without it the masters go by the gaps between removals
 namespace, and the threads of the kernel's NFS server.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field

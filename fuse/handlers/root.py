@@ -12,8 +12,6 @@ Programs that look for the same name wait for one request, and the kernel passes
 all of them. So it may not cache names in the directory at first: it then asks again for each.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from functools import partial

@@ -1,7 +1,5 @@
 """Handles fallocate(2), ftruncate(2), copy_file_range(2), and lseek(2) for data and holes."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Coroutine

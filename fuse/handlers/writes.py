@@ -5,8 +5,6 @@ is plain if the kernel has placed it at the true end. All others may wait: for t
 kernel's pages (`fuse.coherence`), or for a sync.
 """
 
-from __future__ import annotations
-
 import os
 from functools import partial
 

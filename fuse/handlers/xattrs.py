@@ -16,8 +16,6 @@ through the mount. `dfs sync` uses this, since sync(2) does not reach a FUSE fil
 does the same, because nothing can be set on a read-only mount.
 """
 
-from __future__ import annotations
-
 import contextvars
 import errno
 import json

@@ -10,8 +10,6 @@ Invariants:
 - After `stop` no lane writes to the device.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import deque

@@ -5,8 +5,6 @@ only what lies at the end. After many programs have written at once, the rest ma
 MiB.
 """
 
-from __future__ import annotations
-
 from dfs.daemon import allocator
 from dfs.runtime import Env
 from fuse.calls import number_of_request

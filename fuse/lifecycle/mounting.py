@@ -13,8 +13,6 @@ The order at the end matters. No invalidation may be in the kernel when the sess
 All requests of the kernel are answered before the files that they left open are closed.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

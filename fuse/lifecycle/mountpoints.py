@@ -4,8 +4,6 @@ What is mounted is read from the kernel's table (`dfs.daemon.mountinfo`), and ne
 the mountpoint itself. That would send a request to the process that waits for the answer.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import json

@@ -5,8 +5,6 @@ themselves are ignored. An unknown option is refused: a user who mistypes `noexe
 that.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ From Linux 6.15 on, a machine may limit the age of FUSE requests. The kernel abo
 when one is older. But a program may wait for a lock, or for absent servers, for any time.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.errors import Code, Failure

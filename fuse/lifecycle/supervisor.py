@@ -5,8 +5,6 @@ mount in its place. Unmounting ends both processes, and so does ending the super
 both reopen their log file, and the mount's process reload its configuration.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -12,8 +12,6 @@ All of this is done only for root, on a machine that systemd runs, and in system
 `python -m fuse.lifecycle.systemd` marks the existing mounts, which an older release may have made.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """Dumps the stack of every task in the event loop, to find out why a mount hangs."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterator
 

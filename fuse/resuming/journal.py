@@ -13,8 +13,6 @@ the magic `DFSWRITE` and the version 1, in one byte. Each write follows as `_HEA
 the writer's uid, and whether it has appended) and its data. An incomplete one was not answered.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import time

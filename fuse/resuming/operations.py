@@ -16,8 +16,6 @@ The entries that it keeps in `fuse.resuming.state.Facts`:
                                   more; the inode that had the name, or 0
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time
@@ -47,6 +45,7 @@ from dfs.messages.operations import (
     XattrFlags,
 )
 from fuse.backend import BackendFile
+from fuse.callers.caller_credentials import Change
 from fuse.callers.killed_callers import Waiting
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
 from fuse.coherence.files import CachedFiles
@@ -54,7 +53,7 @@ from fuse.errors import handler, refusal
 from fuse.handlers.directories import Directory
 from fuse.handlers.handles import Handles
 from fuse.handlers.locks import Holder, MountLocks
-from fuse.handlers.operations import C, Ctx, Operations
+from fuse.handlers.operations import Ctx, Operations
 from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
 from fuse.resuming.state import Facts, Key
 
@@ -280,7 +279,7 @@ class ResumableOperations(Operations):
         if not this_request()[1] or name in await self._client.list_xattrs(inode, ROOT):
             await super().removexattr(inode, name, ctx)
 
-    async def _perform(self, operation: C, ctx: Ctx) -> Answer:
+    async def _perform[C: Change](self, operation: C, ctx: Ctx) -> Answer:
         if not isinstance(operation, OfName) or getattr(operation, "flags", 0) == RENAME_EXCHANGE:
             return await super()._perform(operation, ctx)
         with self._in_progress(operation):

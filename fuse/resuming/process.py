@@ -5,8 +5,6 @@ unmounted. After a signal or an error it leaves the mount to the next process: i
 with an error, and keeps its session, whose locks and open files the next one takes over.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import logging

@@ -10,22 +10,19 @@
 Nothing else is synced: the files have to outlast a process, not the machine.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os
 import struct
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from dfs.errors import unknown_format
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 WANTED, LOCK, INIT, FACTS, SYNCED = "mount.json", "lock", "init", "facts", "synced"
 FORMAT = "dfs-mount 1"
@@ -118,7 +115,7 @@ class Facts:
         else:
             self._facts[key] = value
 
-    def get(self, kind: type[T], *key: str | int | bytes) -> T | None:
+    def get[T](self, kind: type[T], *key: str | int | bytes) -> T | None:
         found = self._facts.get(key)
         return None if found is None else msgspec.convert(found, kind)
 

@@ -6,8 +6,6 @@ has ended already, the masters still have a record of them, the session's *remai
 restored is never passed over in silence: its handles fail with EIO until they are closed.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

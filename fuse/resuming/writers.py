@@ -8,8 +8,6 @@ call that stages the volume, and then that of the mount. So it ends with the mou
 itself (`fuse.resuming.process`).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 

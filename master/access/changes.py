@@ -6,8 +6,6 @@ the session. Only a wrong time is corrected instead. Such an operation needs own
 and `holdings` restrict.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from typing import Any

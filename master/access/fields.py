@@ -7,8 +7,6 @@ field that is missing here cannot be checked, and so does not pass.
 msgspec checks the bounds: it decodes the message again, as a twin class with constrained types.
 """
 
-from __future__ import annotations
-
 import errno
 from functools import cache, reduce
 from operator import or_

@@ -4,8 +4,6 @@ A trash record can follow a file or directory into the volume. So it is shown on
 it keeps was in the volume itself.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from typing import Any

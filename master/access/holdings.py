@@ -4,8 +4,6 @@ A new leader believes what sessions report, so reports are filtered like grants.
 session may not hold is dropped silently, since an unmodified client also reports removed files.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections import Counter

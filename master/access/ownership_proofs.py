@@ -6,8 +6,6 @@ longer reaches, and have changes of it. Without a proof, its report looks like a
 A proof is the first 16 bytes of an HMAC-SHA256 under a cluster key. Clients do not look into it.
 """
 
-from __future__ import annotations
-
 import hmac
 
 from dfs.messages.credentials import Credential

@@ -1,7 +1,5 @@
 """Confines the requests of a rewind to a credential's volume, and to the snapshots that it sees."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

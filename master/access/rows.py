@@ -7,8 +7,6 @@ The first inode of a request is the one that a program waits for: a missing perm
 EACCES. Others are mostly predictions, and are left out.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

@@ -9,8 +9,6 @@ the leader remembers which files it has shown to a credential. For a snapshot it
 names, since whoever has such a name now may have closed the past (`master.history.private`).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Callable, Sequence

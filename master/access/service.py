@@ -5,8 +5,6 @@ narrow it, or filter the answer. `master.credentials` has checked before that th
 request belong to the credential.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import closing

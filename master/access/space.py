@@ -18,8 +18,6 @@ gets no chunks. Neither does one that has exceeded its byte quota for so long. C
 never refused: their data is on the disks already.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -5,8 +5,6 @@ without which no file is freed. After `STALL_S` it is ended. Time in which chunk
 its writes does not count for the first two, since an unmodified client cannot answer then either.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Answers administrators who make, remove and list volumes."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import islice
 

@@ -3,8 +3,6 @@
 A dump is written to its file completely and verified, or not at all.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import sys

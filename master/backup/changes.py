@@ -16,8 +16,6 @@ Changes are recorded from just before the dump's state is copied. So the first f
 than the dump, and are passed over then. All calls block.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

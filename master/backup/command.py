@@ -5,12 +5,9 @@ work on files of this machine and need no running master. `dfs master recover` r
 from one surviving master. docs/operate/backup.md says when to use which.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TypeVar
 
 import click
 import trio
@@ -35,7 +32,6 @@ from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 from master.backup import actions, changes, refounding
 
-R = TypeVar("R")
 STDOUT = "-"
 
 _without_changes_option = click.option(
@@ -220,7 +216,7 @@ def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     return Exit.OK
 
 
-def _run(work: Callable[[Env], Awaitable[R]]) -> R:
+def _run[R](work: Callable[[Env], Awaitable[R]]) -> R:
     return trio.run(work, RealEnv("meta"))
 
 

@@ -7,8 +7,6 @@ Btrfs and ZFS show freed space only after their next transaction. Until then it 
 or more dumps would be deleted for the same lack.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 from contextlib import suppress

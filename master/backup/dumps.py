@@ -27,8 +27,6 @@ The newest is the last good one if the state turns out to be damaged. So it goes
 successor fits in its place but not beside it, and only after the whole copy has been read.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext, suppress

@@ -4,8 +4,6 @@ KIND-20240131T235959.123Z.dump                                  a dump
 KIND-20240131T235959.123Z.000001-20240201T005959.456Z.changes   its first file of changes
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Iterable

@@ -34,8 +34,6 @@ may add keys to the maps, and must raise the version for any other change.
 Writers and readers have only one frame at a time in memory.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import struct
 import zlib

@@ -8,8 +8,6 @@ later, and a disk that refuses a write, end the process in the same way. Only du
 acknowledged, so no acknowledged change is lost.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from functools import partial

@@ -8,8 +8,6 @@ Its memory is bounded: a file is due at `DUE_BYTES`, and the recording ends at `
 its space: it ends once its files are as large as their dump, which is then cheaper to make anew.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

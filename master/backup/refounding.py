@@ -25,8 +25,6 @@ Other members of the old group may return. These values keep the new group apart
 The state itself is changed as `master.state.recovery` says.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

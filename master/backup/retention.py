@@ -8,8 +8,6 @@ there is a new dump in any case: reading the whole state finds damage, and delet
 old dumps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dfs.config import MasterLimits

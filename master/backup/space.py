@@ -1,7 +1,5 @@
 """Measures what dumps take and need of a master's disk. All calls block."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 
 from dfs.runtime.disk import Disk

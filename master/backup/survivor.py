@@ -4,8 +4,6 @@ The command must not be used while another master of the group is alive. That ma
 the old group, or have a newer state. So all the others are dialled first.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from dfs.config import Master

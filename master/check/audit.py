@@ -12,8 +12,6 @@ store's format), which is deleted when the check ends. The check has in memory a
 source, the suspicious chunks of one batch, and the findings. The configuration limits all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial

@@ -6,8 +6,6 @@ digest, and read every packed chunk back. What fails counts only if it fails aga
 pack or chunk is still the same.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace

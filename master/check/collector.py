@@ -3,8 +3,6 @@
 It lists a limited number of findings of each kind, and only counts the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

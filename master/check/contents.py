@@ -4,8 +4,6 @@ Each function gets the inode (None if it does not exist) and its rows of one tab
 them with the inode's counts. Extents and chunks are compared with each other.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import stat
 from collections import Counter

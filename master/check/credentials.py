@@ -4,8 +4,6 @@ Each repair drops a record, which opens nothing: a credential is then unknown, i
 refused, and a volume shows no history until it is created again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

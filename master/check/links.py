@@ -9,8 +9,6 @@ state is linear.
 their name.
 """
 
-from __future__ import annotations
-
 import array
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

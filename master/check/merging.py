@@ -4,17 +4,11 @@
 source has items. Then the starved sources need their next page.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Generic, TypeVar
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 
-class Pages(Generic[T]):
+class Pages[T]:
     """The items of one source that have arrived, in the order of their handles."""
 
     def __init__(self) -> None:
@@ -52,7 +46,7 @@ class Pages(Generic[T]):
         return None
 
 
-def merged(sources: Mapping[K, Pages[T]]) -> Iterator[tuple[int, dict[K, T]]]:
+def merged[K, T](sources: Mapping[K, Pages[T]]) -> Iterator[tuple[int, dict[K, T]]]:
     """Yield (handle, the item of each source that has one) in order, until a source is starved."""
     while not any(pages.starved for pages in sources.values()):
         heads = [h for p in sources.values() if (h := p.next_handle()) is not None]

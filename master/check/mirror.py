@@ -1,7 +1,5 @@
 """Checks the records of mirroring, and lets the other checks see a mirror between two rounds."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ It reads one directory at a time, in the order of inode numbers. `links` counts 
 inode in separate passes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ A base's record names the file for which it was made. That file may not use it a
 may. So each file that borrows a lost block gets a finding of its own.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

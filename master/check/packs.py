@@ -7,14 +7,11 @@ A repair never makes a pack lose an item that a chunk may need. Which items a ch
 only from its recipe, so a lost `uses` row is restored with all items of the pack.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -40,10 +37,8 @@ from master.state.packs.storage_classes import CLASSES, decode_row
 from master.state.records import Chunk
 from master.tables import CHUNKS, SETTINGS
 
-T = TypeVar("T")
 
-
-def readable(find: Callable[[Tables, int], T | None], tables: Tables, number: int) -> T | None:
+def readable[T](find: Callable[[Tables, int], T | None], tables: Tables, number: int) -> T | None:
     """Return a row, or None if it is missing or unreadable."""
     try:
         return decoded(lambda _: find(tables, number), b"")
@@ -160,7 +155,7 @@ class PackRows:
                     removal = findings.drop(SETTINGS, at, value)
                     yield findings.unreadable(SETTINGS, at, why, change=removal)
 
-    def _rows(
+    def _rows[T](
         self,
         prefix: bytes,
         decode: Callable[[bytes], T],

@@ -10,8 +10,6 @@ No repair deletes an old row. One that is missing in the index is given to the s
 to the snapshot that needs it (`master.state.snapshots.past`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Recounts the use of quotas and their reservations, and compares both with the records."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ leader resyncs or copies it. An unwanted replica is checked once more and record
 is deleted after the usual grace period.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Any

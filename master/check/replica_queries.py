@@ -4,8 +4,6 @@ It uses connections of its own. A server that does not answer is asked once more
 the check goes on without it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 

@@ -6,8 +6,6 @@ suspicion. `confirmed` returns the findings that two later checks share while th
 stayed the same.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

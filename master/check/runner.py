@@ -5,8 +5,6 @@ worker thread. It is short, because the event loop shares the processor with it.
 there is a pause, so that the check uses only its share of the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

@@ -6,8 +6,6 @@ client stops following, the check ends. Until then a finished check is kept, bec
 refers to it.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Both the table `orphans` and its part about ended sessions are usually small. So
 check needs is kept in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial

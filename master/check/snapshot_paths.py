@@ -4,8 +4,6 @@ A chunk's record names the file for which it was made. If only snapshots have th
 is sound or gone, so its present path would mislead.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -8,8 +8,6 @@ orphans, replica sets, snapshots, and chunks that clones or old rows refer to.
 The state must not change meanwhile: pass a copy, or tables to which nobody writes.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field

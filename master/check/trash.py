@@ -5,8 +5,6 @@ it cannot be read or its inode is gone. An inode that was kept for such a record
 /lost+found with the next repairs, like any other that nothing leads to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from dfs.rules.namespace.records import key, key_number

@@ -5,8 +5,6 @@ only have holes, so its server is asked which blocks have data. A client that di
 leaves such blocks, too. So this is a note, and no damage.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the leader knows of one chunkserver's hardware, and what it has decided. In memory only."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

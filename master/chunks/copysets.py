@@ -13,14 +13,12 @@ preference: callers fall back on any server rather than go without a copy or a z
 counts as a cluster of its own here.
 """
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import math
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from dfs.runtime import Random
 
@@ -44,9 +42,6 @@ class Server(Protocol):
     def free_bytes(self) -> int: ...
 
 
-S = TypeVar("S", bound=Server)
-
-
 @lru_cache(maxsize=1 << 14)
 def _token(server: int) -> int:
     return int.from_bytes(hashlib.sha256(b"%d" % server).digest()) % _RANKS
@@ -64,19 +59,21 @@ def cell_of(server: int, cluster_size: int) -> int:
     return _token(server) % _cells(cluster_size)
 
 
-def _in_cell_of(member: int, servers: Sequence[S], cluster_size: int) -> Sequence[S]:
+def _in_cell_of[S: Server](member: int, servers: Sequence[S], cluster_size: int) -> Sequence[S]:
     cells, cell = _cells(cluster_size), cell_of(member, cluster_size)
     return servers if cells == 1 else [s for s in servers if _token(s.id) % cells == cell]
 
 
-def apart(members: Sequence[S], servers: Sequence[S]) -> list[S]:
+def apart[S: Server](members: Sequence[S], servers: Sequence[S]) -> list[S]:
     """The servers on other machines than the members, and if possible in other zones."""
     machines, zones = {m.machine or m.id for m in members}, {m.zone for m in members}
     others = [server for server in servers if (server.machine or server.id) not in machines]
     return [server for server in others if server.zone not in zones] or others
 
 
-def completing(members: Sequence[S], candidates: Sequence[S], cluster_size: int) -> Sequence[S]:
+def completing[S: Server](
+    members: Sequence[S], candidates: Sequence[S], cluster_size: int
+) -> Sequence[S]:
     """The candidates that should join these members. Not empty if there are any candidates."""
     if cluster_size <= SMALL_CLUSTER or not members:
         return candidates
@@ -84,12 +81,14 @@ def completing(members: Sequence[S], candidates: Sequence[S], cluster_size: int)
     return near if len(members) < _PAIR else _lowest(members, near, CHOICES)
 
 
-def _lowest(members: Sequence[S], candidates: Sequence[S], count: int) -> list[S]:
+def _lowest[S: Server](members: Sequence[S], candidates: Sequence[S], count: int) -> list[S]:
     rank = _rank(members)
     return heapq.nsmallest(count, candidates, key=lambda server: rank * _token(server.id) % _RANKS)
 
 
-def draw(servers: Sequence[S], copies: int, cluster_size: int, random: Random) -> list[S]:
+def draw[S: Server](
+    servers: Sequence[S], copies: int, cluster_size: int, random: Random
+) -> list[S]:
     """A set for a new chunk, probably one with much free space. Empty if none is found."""
     found: list[list[S]] = []
     for _ in range(DRAWS_MAX if servers else 0):
@@ -107,7 +106,7 @@ def draw(servers: Sequence[S], copies: int, cluster_size: int, random: Random) -
     return max(found, key=score, default=[])
 
 
-def _set_with(first: S, cell: Sequence[S], copies: int, random: Random) -> list[S]:
+def _set_with[S: Server](first: S, cell: Sequence[S], copies: int, random: Random) -> list[S]:
     """The second member is any, the third gives a low rank, and these three determine the rest."""
     members = [first]
     while len(members) < copies:

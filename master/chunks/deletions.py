@@ -16,8 +16,6 @@ A cursor goes through the notes of each server, so a pass costs only what it loo
 complete walk without due notes, it pauses until the oldest one is due.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass

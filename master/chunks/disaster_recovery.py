@@ -26,8 +26,6 @@ register again, and are checked as usual. The reports are known only to this lea
 versions are replicated. So a new leader has to ask again, but loses nothing.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field

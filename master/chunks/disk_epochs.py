@@ -12,8 +12,6 @@ versions. The new epoch also says why it is absent:
 These functions are pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from dfs.messages.cluster import RegisterServer

@@ -12,8 +12,6 @@ A replica on a failed disk does not count as a copy. Its server reports this (`r
 makes a new copy.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.errors import Failure

@@ -4,8 +4,6 @@ This applies `dfs.rules.chunk.loss_model` to the replica sets, the coded packs a
 live copies count. The leader does not know which of a server's disks has a replica, so any may.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence

@@ -11,8 +11,6 @@ Invariants:
 - An answer never completes a full report. Recoveries and the search for packs wait for those.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -11,8 +11,6 @@ still reports it as used space. If repair balanced servers by these figures alon
 much. So moved data is remembered (`Outflows`) until it is deleted and a heartbeat shows that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ The names are in the replicated state, so that a new leader knows them for dead 
 `resync_plan` and `master.packs` apply the rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from master.shared import Shared

@@ -4,8 +4,6 @@ It keeps no state: all comes from the chunk map and the servers' last heartbeats
 judged by `master.packs.upkeep`.
 """
 
-from __future__ import annotations
-
 from functools import reduce
 from operator import and_
 

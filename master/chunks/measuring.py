@@ -4,8 +4,6 @@ The figures of heartbeats are up to two intervals old, and older on a busy machi
 filled up since, so that the trash has to give way. Or they may have space again.
 """
 
-from __future__ import annotations
-
 import math
 
 import trio

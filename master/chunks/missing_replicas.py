@@ -6,8 +6,6 @@ the leader goes through the sets, which are few. So the notes are counted by set
 through them in rounds, some at a time, and each complete round replaces the last one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import astuple, dataclass

@@ -8,8 +8,6 @@ A block counts as written if it is not all zeros on every replica that serves. Z
 since holes and zeros are exchanged freely. What only some replicas have was never acknowledged.
 """
 
-from __future__ import annotations
-
 import logging
 from itertools import islice
 

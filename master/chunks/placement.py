@@ -9,8 +9,6 @@ given. `repair_plan` chooses the place for a copy of an existing chunk. `capacit
 data can be placed at all; since chunks overflow into tiers, these count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 

@@ -11,8 +11,6 @@ stalled is not affected. If no other server is reached either, the fault may be 
 then the server stays alive, and `dfs status` names it (`LiveServer.unreached`).
 """
 
-from __future__ import annotations
-
 import logging
 
 import trio

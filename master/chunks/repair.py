@@ -10,8 +10,6 @@ before every ready member has reported the chunk (`early_reports`).
 limits their rate. All this is in memory: a new leader starts from the replicated state alone.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -5,8 +5,6 @@ Each disk gives repair `repair_disk_bytes_per_s` for reading and writing togethe
 `work_queue` enforces the numbers of jobs, and `repair_throttle` the rates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dfs.config import MasterLimits

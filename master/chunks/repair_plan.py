@@ -18,8 +18,6 @@ Slow servers are the last choice, and so are targets outside of the chunk's copy
 A chunk waits for a better server that is merely busy, unless it is endangered.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence

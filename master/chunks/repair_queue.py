@@ -7,8 +7,6 @@ finds it again, or the pass over the replica notes does (`repair`).
 `is_repairable_set` alone decides what is repair's business, and `is_repairable` for a chunk.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.config import MasterLimits

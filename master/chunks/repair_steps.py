@@ -11,8 +11,6 @@ are fenced although they have no replicas. Otherwise the old ones would take its
 new ones counted as copies.
 """
 
-from __future__ import annotations
-
 import trio
 
 from dfs.errors import Code, Failure, ignoring

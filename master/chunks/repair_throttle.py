@@ -7,8 +7,6 @@ allowed rate is divided among the copies that may run at a time, so each copy th
 `repair_limits` lets the limit and the floor grow with the disks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from dfs.config import MasterLimits

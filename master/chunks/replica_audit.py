@@ -11,8 +11,6 @@ A fresh chunk may have no replicas: no write to it was committed. But a member m
 the write, so its servers are asked once the chunk is no longer fresh.
 """
 
-from __future__ import annotations
-
 import logging
 from array import array
 from bisect import bisect_left

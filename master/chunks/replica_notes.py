@@ -6,8 +6,6 @@ servers are getting a copy. All this is in the leader's memory. A new leader lea
 reports. There are as many notes as bad replicas.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dfs.messages.chunks import ReplicaState

@@ -16,8 +16,6 @@ set. This changes with the chunk's next set: then the replica counts as one that
 change.
 """
 
-from __future__ import annotations
-
 import logging
 from array import array
 from collections.abc import Callable

@@ -16,8 +16,6 @@ version: its first writer has that, and would make replicas that are old at once
 `work_queue` says when an attempt is made. Chunks that a client waits for come first.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Iterable

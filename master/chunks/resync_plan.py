@@ -15,8 +15,6 @@ readers have seen; then one that had no space for data which another source has 
 acknowledged); then the one in the better state; then the order of the chain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ a dead server. But they are refused once the server's main loop has stood still 
 their hardware.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -5,8 +5,6 @@ and the notes on its chunks. A change of the first two forgets all, and sets wit
 judged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dfs.layout import CHUNK_BYTES

@@ -15,8 +15,6 @@ nothing is left to do. So the queue holds no plans that could become obsolete.
   them again. The same holds for a new leader, since the queue is in memory.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import logging
@@ -25,7 +23,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from itertools import chain, count, islice
 from math import inf
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -38,7 +36,6 @@ from master.chunks.repair_limits import RepairLimits
 
 log = logging.getLogger(__name__)
 
-K = TypeVar("K", bound=Hashable)
 
 IDLE_S = 0.25  # seconds until the lease is checked again, and busy keys get another turn
 TURNS_AT_ONCE = 64  # before other tasks run
@@ -145,7 +142,7 @@ class _Item:
         return blocked is not None and (blocked.sources <= full or blocked.targets <= full)
 
 
-class Owner(Generic[K]):
+class Owner[K: Hashable]:
     """One part's keys in the queue. Its methods may also be called in a turn, and by a job."""
 
     def __init__(self, queue: WorkQueue, turn: Callable[[WorkKind, K], Answer]) -> None:
@@ -244,7 +241,7 @@ class WorkQueue:
         self._busy_until: dict[WorkKind, float] = {}  # unless a job ends or a key is added
         self._wake = trio.Event()
 
-    def owner(self, turn: Callable[[WorkKind, K], Answer]) -> Owner[K]:
+    def owner[K: Hashable](self, turn: Callable[[WorkKind, K], Answer]) -> Owner[K]:
         """Register a part. `turn` must not block. A Failure that it raises means backoff."""
         self._owners.append(Owner(self, turn))
         return self._owners[-1]

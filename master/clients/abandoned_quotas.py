@@ -3,8 +3,6 @@
 The tree is whole at its old or its new place, and counts there. So nothing waits for this.
 """
 
-from __future__ import annotations
-
 import logging
 
 import trio

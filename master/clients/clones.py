@@ -6,8 +6,6 @@ chunks need nothing, since chunkservers refuse limited writes to them. A fresh o
 so reads as zeros (`master.state.chunks.file_chunks`).
 """
 
-from __future__ import annotations
-
 from dfs.caches.lru import LruCache
 from dfs.errors import Code, Failure
 from dfs.messages.operations import CloneChunks

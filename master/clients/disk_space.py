@@ -8,8 +8,6 @@ operations that free space.
 The space of deleted rows counts as free, although the state's file does not become shorter.
 """
 
-from __future__ import annotations
-
 from master.shared import Shared
 from master.state import queries
 

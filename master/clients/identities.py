@@ -3,8 +3,6 @@
 No client caches the rows of identities, so their changes need no recall.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dfs.errors import Code, Failure

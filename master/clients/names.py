@@ -1,7 +1,5 @@
 """Lists the names of an inode, and builds the index of names when it is first needed."""
 
-from __future__ import annotations
-
 import logging
 
 import trio

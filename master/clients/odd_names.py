@@ -4,8 +4,6 @@ The leader does so once, after the upgrade to level 22 (`dfs.rules.namespace.cip
 renames each to its own name, like any client, so leases are recalled. A new leader begins again.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import stat

@@ -5,8 +5,6 @@ Before that the leader chooses the servers of new chunks. Afterwards it takes ca
 replicas. The rules of the namespace are in `dfs.rules.namespace` and `master.state`.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 

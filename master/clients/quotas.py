@@ -1,7 +1,5 @@
 """Shows operators the quotas and their use."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus

@@ -9,8 +9,6 @@ Each pass does a bounded amount of work (`reap_batch`). The next one follows at 
 more.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import struct

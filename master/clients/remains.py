@@ -5,8 +5,6 @@ questions of the reaper and of the lock service. Invariant: the copy has a sessi
 that session's locks and open files are released.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Iterable

@@ -9,8 +9,6 @@ No removal waits for this. What a client can write in the seconds until then, it
 written just before the removal.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections import defaultdict

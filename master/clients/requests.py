@@ -4,8 +4,6 @@ Reads are answered at once, since a request only gets here while the leader may 
 answers changes of the namespace, and `master.leases` requests for rows.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable

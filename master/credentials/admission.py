@@ -5,8 +5,6 @@ that it names are the credential's own. `master.access` then checks what a volum
 Answers get their tokens on the way back.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable

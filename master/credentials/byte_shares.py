@@ -4,8 +4,6 @@ A server may use what the others leave, and at least an equal share among the bu
 exceeds the limit for a few seconds when the load moves to other servers.
 """
 
-from __future__ import annotations
-
 import math
 
 MEMORY_S = 2.0  # the time constant of the average

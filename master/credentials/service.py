@@ -5,8 +5,6 @@ another lease for it. It is answered when the last such lease has expired. A new
 its predecessor gave one at the last moment, and drops the sessions that are left.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from itertools import islice
 

@@ -7,8 +7,6 @@ write token lasts until it expires. Snapshots and clones end it at once
 (`master.clients.removed_files`).
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any
 

@@ -7,8 +7,6 @@ during one look, data may move from a server that is asked later to one that was
 Only which places are done is stored. A new leader begins the others anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial

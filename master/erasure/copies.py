@@ -3,8 +3,6 @@
 Copies that share no data, no history and no modification time with their original cannot be found.
 """
 
-from __future__ import annotations
-
 import stat
 import unicodedata
 from collections import Counter, defaultdict

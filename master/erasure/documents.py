@@ -9,14 +9,12 @@ that file is not taken, and exists or can be restored. If nothing is left of it,
 path counts. About files of other shards only these can decide.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -44,8 +42,6 @@ from master.state.erasure.records import Spot
 from master.state.identities import records as identities
 from master.state.snapshots import past
 from master.state.volumes import shards
-
-T = TypeVar("T")
 
 BUCKETS_TOP, HOMES_TOP, STAGING = b"s3", b"home", b".webdav-saves"
 QUOTING = tuple(kind.folder for kind in KINDS if kind.quotes_files)
@@ -103,7 +99,7 @@ class Cleanup:
     changes: list[Callable[[], Awaitable[object]]] = field(default_factory=list)
 
 
-def _as(kind: type[T], value: object) -> T:
+def _as[T](kind: type[T], value: object) -> T:
     return msgspec.convert(value, kind)
 
 
@@ -118,7 +114,7 @@ class Folders:
     def of(self, folder: str, leaf: str = "") -> Documents[Any]:
         return self.records.documents(folder, leaf)
 
-    async def each(
+    async def each[T](
         self, kind: type[T], folder: str, leaf: str = ""
     ) -> AsyncIterator[tuple[str, T]]:
         """Yield a folder's documents. Raises Failure for one that cannot be read."""
@@ -437,7 +433,7 @@ class Finder:
         )
 
 
-def _without(kind: type[T], goes: Callable[[T], bool], items: list[object]) -> list[object]:
+def _without[T](kind: type[T], goes: Callable[[T], bool], items: list[object]) -> list[object]:
     return [item for item in items if not goes(_as(kind, item))]
 
 

@@ -6,12 +6,10 @@ it names the later time: an object may have been public before, and in a cluster
 cached bucket and link to a folder counts.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,8 +24,6 @@ from dfs.rules.namespace.tables import XATTRS, Readable
 from master.erasure.documents import Finder, Folders
 from master.erasure.names import every_value, paced
 from master.erasure.selection import Selection
-
-T = TypeVar("T")
 
 
 class _Terms(msgspec.Struct):
@@ -87,7 +83,7 @@ async def _of_links(
                 yield terms.cache_s
 
 
-async def _read(folders: Folders, folder: str, name: str, default: T, *, if_damaged: T) -> T:
+async def _read[T](folders: Folders, folder: str, name: str, default: T, *, if_damaged: T) -> T:
     """A damaged record does not hold up an erasure, which only reports this time."""
     with ignoring(errno.EIO), naming_damage(folder, name):
         stored = await folders.of(folder).read(name)

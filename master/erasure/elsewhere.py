@@ -4,8 +4,6 @@ The command takes these references to the other shards, and brings back those ab
 (`dfs.client.shards.erasures`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import astuple
 
 from dfs.messages.erasure import Elsewhere, Reference

@@ -3,8 +3,6 @@
 These have no names any more, so no snapshot can gain one of theirs. A new leader begins anew.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager

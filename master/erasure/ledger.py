@@ -1,9 +1,7 @@
 """The leader's changes of erasures' records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -15,8 +13,6 @@ from master.state.erasure import records
 from master.state.erasure.commands import MarkInodes, PutErasure
 from master.state.erasure.records import Erasure
 
-T = TypeVar("T")
-
 
 class Ledger:
     def __init__(self, shared: Shared, leases: Leases) -> None:
@@ -25,7 +21,7 @@ class Ledger:
     async def commit(self, command: object) -> None:
         await commit(self.leases, command)
 
-    def batches(self, items: Sequence[T]) -> Iterator[tuple[T, ...]]:
+    def batches[T](self, items: Sequence[T]) -> Iterator[tuple[T, ...]]:
         """Yield as many of them at a time as one command takes."""
         length = self.shared.limits.reap_batch
         return (tuple(items[at : at + length]) for at in range(0, len(items), length))

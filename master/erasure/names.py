@@ -4,8 +4,6 @@ Walks go page by page while the state changes, so their results are hints. Comma
 There is no index from inodes to their old names, so `names_of` reads all of these.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 import struct
@@ -14,7 +12,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate, islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
@@ -30,8 +28,6 @@ from master.state.snapshots import past
 from master.state.snapshots.past import Old
 from master.state.trash import records as lost_names
 from master.tables import SETTINGS
-
-T = TypeVar("T")
 
 PAGE = 256  # rows between two turns of the event loop
 LINKS_MAX = 65536  # names of one inode that are looked up
@@ -76,7 +72,7 @@ async def paged(
         await trio.lowlevel.checkpoint()
 
 
-async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+async def paced[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Yield the items as they are now, and let other tasks run now and then."""
     for count, item in enumerate(list(items), 1):
         yield item

@@ -7,8 +7,6 @@ in its table `raft`. A store that is fetched from another master has that master
 The store is also rewritten when most of its file is free, since LMDB never shortens a file.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

@@ -5,8 +5,6 @@ taken by the document `erasures/ID`: a `Handover` as JSON, with the magic `dfs-e
 version 1. It has only numbers, and goes once the mirror has confirmed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import stat

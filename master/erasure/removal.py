@@ -4,8 +4,6 @@ Within a round, nothing goes before what it leads to is stored (X2). Editors end
 go (X5). At a mirror no names and no documents change.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

@@ -3,8 +3,6 @@
 A place is erased only once the state records that. What is kept stays so (X10).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from types import MappingProxyType

@@ -4,8 +4,6 @@ A move that copies keeps size and mtime. Files that agree in both are reported, 
 their bytes differs. What cannot be read in time counts as equal, so no outage hides a copy.
 """
 
-from __future__ import annotations
-
 import hashlib
 import stat
 from collections import defaultdict

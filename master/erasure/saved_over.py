@@ -3,8 +3,6 @@
 Nothing brings back what an erasure takes. So in doubt the answer is no, and the file is reported.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from collections import defaultdict

@@ -4,8 +4,6 @@ First all *candidates* are gathered: what has been at or below the paths at any 
 decided from the top down. Nothing is changed here.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Sequence

@@ -4,8 +4,6 @@ One job does all the work, so erasures never run at the same time. One that wait
 hold up the others. Nothing happens during a recovery.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable

@@ -8,11 +8,9 @@
 `min_replicas` machines: they would fail for lack of space, instead of waiting.
 """
 
-from __future__ import annotations
-
 import logging
 import statistics
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 
 import trio
 
@@ -21,7 +19,7 @@ from master.chunks.conditions import Outages
 from master.chunks.servers import Chunkservers, LiveServer, by_machine
 from master.health.links import LinkTests
 from master.health.relief import Relief
-from master.health.verdicts import SUSPECT_ONE_IN, Part, Verdicts, outliers
+from master.health.verdicts import SUSPECT_ONE_IN, Verdicts, outliers
 from master.shared import Shared
 
 log = logging.getLogger(__name__)
@@ -131,7 +129,7 @@ def _disk_outages(alive: Sequence[LiveServer]) -> dict[Disk, Outages]:
     return {(s.id, d.path): s.condition.disk_outages.get(d.path, none) for s, d in _disks(alive)}
 
 
-def _unsteady(outages: Mapping[Part, Outages], now: float) -> dict[Part, str]:
+def _unsteady[Part: Hashable](outages: Mapping[Part, Outages], now: float) -> dict[Part, str]:
     """Outages that most parts have had are the leader's own, or those of the whole network."""
     recent = [p for p, one in outages.items() if one.ended_at and one.count(now, UNSTEADY_FOR_S)]
     if not recent:

@@ -10,8 +10,6 @@ Invariants:
 - Servers on one host have no link between them, and do not test each other.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ An ordinary round sends one probe to each master, and only observes the disk. A 
 an idle disk something to flush. If any answer was late, it sends enough to notice lost packets.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict, deque
 from statistics import fmean

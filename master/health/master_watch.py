@@ -9,8 +9,6 @@ Invariants:
   leadership.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from functools import partial

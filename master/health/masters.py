@@ -10,8 +10,6 @@ Invariants:
 - A master that is busy with its own work is not accused of slow answers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from statistics import fmean, median_low

@@ -11,8 +11,6 @@ replica leaves first, and repair then makes a new one. That happens only if
 A chunk with too few copies for that gets its new replica first.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

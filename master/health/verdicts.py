@@ -10,15 +10,10 @@ A verdict never costs a last copy, `min_replicas` or a quorum. It may cost one o
 repair has replaced that (`relief`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from dfs.tasks import backoff
-
-Part = TypeVar("Part", bound=Hashable)
 
 SLOW_FACTOR = 5  # times the median of its peers
 SUSPECT_ONE_IN = 3
@@ -27,7 +22,7 @@ HOLD_MAX_S = 600.0
 FORGIVEN_AFTER_S = 3600.0  # a later verdict is no relapse
 
 
-def outliers(times_s: Mapping[Part, float], *, floor_s: float) -> dict[Part, float]:
+def outliers[Part: Hashable](times_s: Mapping[Part, float], *, floor_s: float) -> dict[Part, float]:
     """Return the parts that take far longer than their peers, each with the peers' median.
 
     A time below `floor_s` is never slow. The slowest part comes first.
@@ -46,7 +41,7 @@ class _Record:
     until: float = 0.0
 
 
-class Verdicts(Generic[Part]):
+class Verdicts[Part: Hashable]:
     """The verdicts on parts of one kind. `suspects` has the reason for each."""
 
     def __init__(self) -> None:

@@ -5,8 +5,6 @@ records. A new leader finds a file that the last one has left, and goes on behin
 neither drops a record nor doubles one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

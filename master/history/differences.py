@@ -5,8 +5,6 @@ requests. The index of names must be whole. No answer has a name from a director
 the caller, not even in its cursor.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from itertools import islice

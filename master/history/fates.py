@@ -1,7 +1,5 @@
 """Finds what has become of a snapshot's files, and compares them with present ones. Pure."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -8,8 +8,6 @@ that wait are answered in rounds: the more there are, the longer the pause. Afte
 all have the same cursor, and share one answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dfs.errors import Code, Failure

@@ -3,8 +3,6 @@
 It reads the present rows, with or without the index of names, and a bounded number of them.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE

@@ -5,8 +5,6 @@ what was lost while a directory was closed (`master.state.trash.openings`), and 
 `dfs.rules.namespace.private_history` covers. A snapshot needs none: it has the old directories.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ since a time, or both. The choice is the same if the restore is repeated, and wh
 back is not chosen again: its record is gone, and a note covers the name's other records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

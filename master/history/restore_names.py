@@ -8,8 +8,6 @@ log can roll back only a database that was written as the log went, or later, an
 restrict the sizes of both. Whatever fits stays in the trash, and is named.
 """
 
-from __future__ import annotations
-
 import heapq
 import stat
 from collections.abc import Iterable

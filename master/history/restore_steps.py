@@ -5,8 +5,6 @@ lost come back, then the restore goes on in what it has. Whatever belongs to the
 command is named as missing. `restore_choice` decides for each name.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterable

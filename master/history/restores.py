@@ -7,8 +7,6 @@ clients, and for those that ask for a whole tree at once, the leader takes the s
 First all clients invalidate the rows that will change, as for a repair by `dfs fsck`.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 from collections import deque

@@ -1,7 +1,5 @@
 """Answers the requests of a rewind (`dfs.messages.rewind`). The client makes the changes."""
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 from collections.abc import Callable

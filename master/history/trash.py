@@ -4,8 +4,6 @@
 and `trash_limits` purges them when their time is over, or earlier.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence

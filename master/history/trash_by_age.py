@@ -8,8 +8,6 @@ A waiting record takes 17 bytes. Records that are newer than the first round are
 of its snapshots, so no later round needs them.
 """
 
-from __future__ import annotations
-
 import heapq
 import struct
 from bisect import bisect_right

@@ -21,8 +21,6 @@ cluster is only busy: clients are asked to wait (OVERLOADED) and get no ENOSPC. 
 writer do a mirror's marks go (`shortage`).
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import math

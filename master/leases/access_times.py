@@ -4,8 +4,6 @@ No leases are recalled for that, so a client may show an older access time, and 
 depend on one. Inodes that another client owns are left out.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from dfs.errors import Code, Failure

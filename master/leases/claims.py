@@ -5,8 +5,6 @@ clients may cache these rows, and only the lease table knows which. A faulty or 
 not change rows that others have leases on. Pure, over tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from dfs.messages.metadata import Numbered

@@ -4,8 +4,6 @@ Every method takes `now`, in seconds of boottime. The memory is bounded: inodes 
 wanted for the longest time are dropped first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ Invariant: an answer is built and returned without yielding, at a time when this
 other session owns any of its rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Protocol

@@ -5,8 +5,6 @@ would end every master with the same damaged row, one after the other, and again
 the leader finds out first, and keeps the command out of the log.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

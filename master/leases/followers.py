@@ -3,8 +3,6 @@
 Every method takes `now`, in seconds of boottime. The memory is bounded.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from heapq import nlargest

@@ -15,8 +15,6 @@ The speculative state cannot tell whether a rename between quotas will fit. So o
 its inodes wait until it is applied. Other such renames wait too, since each may take a while.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Collection, Container, Iterable

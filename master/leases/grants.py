@@ -1,7 +1,5 @@
 """Grants leases to a session that asks for rows, or finds the sessions whose leases conflict."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from dfs.messages.rows import Changing

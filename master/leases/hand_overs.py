@@ -7,8 +7,6 @@ reaches at most one owner, the very next one. So none is left if that one dies w
 Pure bookkeeping of one leadership. Whatever is forgotten costs only time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ can lead. Every method takes `now`, in seconds of boottime. Pure: `leases` decid
 a session's silence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dfs.errors import Code, Failure

@@ -3,8 +3,6 @@
 They are reserved through the log, many at once.
 """
 
-from __future__ import annotations
-
 import errno
 
 import trio

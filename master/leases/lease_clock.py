@@ -7,8 +7,6 @@ leads, and would take every client for dead that it has not heard from yet. No c
 leases for longer because of this clock. Other clients only wait a little longer for silent ones.
 """
 
-from __future__ import annotations
-
 from dfs.runtime import Env
 
 LOOK_S = 0.5  # seconds between two readings of the clock

@@ -9,8 +9,6 @@ owned an inode may have changed it. Such a session is fenced at the chunkservers
 another client gets the inode, so nothing that it has sent can land after the other client's writes.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from array import array

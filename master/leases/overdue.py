@@ -6,8 +6,6 @@ session and an inode. It begins with the first recall. It ends with the holder's
 client has asked for a while. Every method takes `now`, seconds of boottime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

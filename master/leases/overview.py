@@ -5,8 +5,6 @@ Answers are therefore bounded: a page of sessions, the most contended inodes, an
 that are found quickly.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import stat

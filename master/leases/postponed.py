@@ -6,8 +6,6 @@ back in the gap, and the request would never have all of them at once. Every met
 seconds of boottime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 from dataclasses import dataclass, field
 

@@ -12,8 +12,6 @@ Only the first request of a queue recalls the inode. Invariants:
   other.
 """
 
-from __future__ import annotations
-
 import math
 import stat
 from collections.abc import Callable

@@ -15,8 +15,6 @@ clock. Invariants:
   asks again. One that is cancelled, or whose connection ends, loses it at once.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import insort
 from dataclasses import dataclass, field

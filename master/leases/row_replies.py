@@ -6,8 +6,6 @@ names of the directory yet, and nobody is changing it. A client can also ask for
 follow one, and for those that were added since it last owned the directory.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable
 from functools import cached_property

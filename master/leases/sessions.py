@@ -13,8 +13,6 @@ The `reaper` ends expired sessions through a replicated command, which also clos
 session that an operator drops is refused from then on, and expires sooner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -16,8 +16,6 @@ can be listed. Nobody opens or changes the file before its size is known. Client
 may cache its data meanwhile, so they get a recall before the size is committed.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator

@@ -7,8 +7,6 @@ The leader knows every open file whose client has no lease on it: the client has
 when it gave the lease back, or has asked before it opened the file.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Container
 from functools import partial

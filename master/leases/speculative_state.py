@@ -5,8 +5,6 @@ operation will change, whatever else is in flight. Operations are applied in the
 were expected here. Once one is applied, the tables below contain its rows.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Collection, Iterator
 

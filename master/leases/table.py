@@ -4,8 +4,6 @@ An owner holds the only lease on the inode, and may change it. This is pure book
 sets of numbers only, whose order is the same in every run.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice

@@ -1,7 +1,5 @@
 """Shows operators the file locks that sessions hold or wait for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 

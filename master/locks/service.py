@@ -9,8 +9,6 @@ to a new leader (`FileLocks`), and it grants none before all have done so. Invar
 - Waiters get a lock in the order in which they began to wait, except those that do not answer.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable

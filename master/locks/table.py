@@ -8,8 +8,6 @@ A lock that has become free is promised to the first in the line that can have i
 others that can have theirs beside it. As in Linux, a waiter that is still blocked holds nobody up.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Locks stay with the old copy, where they would exclude nobody. So a volume that 
 grants none, and no session gets to keep its locks. The move then looks for those that are left.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import Failure, os_failure

@@ -5,8 +5,6 @@ follows the source's changes until an operator defines it. Classes that the oper
 are never changed. Encrypted ones are not copied, since each site has its own keys.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -6,8 +6,6 @@ around its dump until it has made the next one. It waits for a leader for some s
 the lack of one never prevents a dump.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager

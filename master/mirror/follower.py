@@ -6,8 +6,6 @@ name. Only then does the landing begin, during which reads wait. So no client se
 marks.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable

@@ -10,8 +10,6 @@ last record as `after`. An inode without a name in the base comes with all its r
 The past has no records of inodes from the base's `next_inode` on, so these are read last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice

@@ -5,8 +5,6 @@ written is in its rows, and no later write is acknowledged. A promotion leaves o
 that the other site may have given out (M9).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable

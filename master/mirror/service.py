@@ -1,7 +1,5 @@
 """Puts the leader's parts of mirroring together, runs their work, and answers for the status."""
 
-from __future__ import annotations
-
 import logging
 
 import trio

@@ -1,10 +1,8 @@
 """Changes the site's record for all parts of one leadership, and reports the status."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 from msgspec.structs import replace
@@ -23,8 +21,6 @@ from master.state.erasure import records as erasures
 from master.state.mirror import records
 from master.state.mirror.commands import PutSite
 from master.state.recovery import recovering
-
-T = TypeVar("T")
 
 
 def status_of(shared: Shared) -> MirrorStatus:
@@ -75,7 +71,7 @@ class SiteKeeper:
             text = "mirroring waits for the end of the recovery: see `dfs meta recovered`"
             raise Failure(Code.ERRNO, text, errno=errno.EBUSY)
 
-    async def in_turn(self, request: Request, work: Callable[[], Awaitable[T]]) -> T:
+    async def in_turn[T](self, request: Request, work: Callable[[], Awaitable[T]]) -> T:
         """Do a request's work with the turn. Once it has begun it goes on without the caller."""
         self.must_be_possible()
         if self.nursery is None:

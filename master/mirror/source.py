@@ -6,8 +6,6 @@ marks are further apart the more was copied since the last one. Marks go for spa
 waits, and other history cannot free enough (M7).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import logging

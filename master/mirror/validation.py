@@ -5,8 +5,6 @@ must change by as much as its rows do, each name must stand in both tables, and 
 lead to the root. Memory grows with the changed inodes that have not been matched with a name yet.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import Counter
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ new as the source of the recipe. Otherwise it takes its newest recipe whose item
 every overlay, since its bases may be freed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

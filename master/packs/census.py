@@ -7,8 +7,6 @@ without extents is left alone: it is only a base, and goes when its overlays are
 with another key than their class's are packed at once, and then unpacked if they are to stay.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Iterator

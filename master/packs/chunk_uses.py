@@ -4,8 +4,6 @@ The state has no index from a chunk to its extents, so this is how the leader le
 A walk is not atomic: commands that rely on its result have to check it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple

@@ -5,8 +5,6 @@ never changes: its place among the keys is part of the class's number, by which 
 whether a file may move (`dfs.rules.namespace.storage_classes`).
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

@@ -6,8 +6,6 @@ class compact` and for classes with `erase_within_s`. `upkeep` then rewrites the
 `compact` also frees the dead blocks of chunks that are not packed (`costs.dead_blocks`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import NamedTuple
 

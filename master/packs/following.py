@@ -10,8 +10,6 @@ collects them all. The chunk then follows if they agree:
 Earlier contents in snapshots follow their file only to another key. What cannot follow is reported.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ the clock does not count. `master.state.packs.idleness` has the rule, and checks
 log. `master.packs.tiering` chooses the files that return, and those that leave with `--idle auto`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import struct

@@ -4,8 +4,6 @@ The leftovers that it finds go into the state (`master.state.packs.leftovers`), 
 pack. In memory are three bits for each handle, and the handles whose labels are still to be read.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 from functools import partial

@@ -9,8 +9,6 @@ committed if one of its servers has restarted or lost a disk meanwhile. If that 
 commit, its replicas are checked afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field

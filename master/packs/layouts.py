@@ -6,8 +6,6 @@ is replicated, with enough copies to survive as many failures as the code would.
 pieces or copies.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The grace period counts from when this leader first sees a record and no job wri
 clock matters, readers have time to learn the new place, and an upload that was given up has ended.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 from itertools import islice

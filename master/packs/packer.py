@@ -10,8 +10,6 @@ Unpacking makes ordinary replicas from the recipe, and then drops the recipe. A 
 dead blocks of a chunk that keeps its replicas, by packing and unpacking it (`costs.dead_blocks`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass

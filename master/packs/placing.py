@@ -7,8 +7,6 @@ A new body gets its full redundancy or no place at all, so an outage never lower
 that is packed meanwhile.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 from collections.abc import Collection, Sequence

@@ -5,8 +5,6 @@ keys, and only an erasure changes the past. So these rows stay until their keepe
 The records of services are left out: they are rows in any class.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator, Sequence
 from functools import partial

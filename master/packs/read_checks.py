@@ -7,8 +7,6 @@ changes nothing, since the pack may just have moved. Only a check of the items i
 the item that has failed, so a repaired bucket needs no command.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial

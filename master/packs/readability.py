@@ -8,8 +8,6 @@ not follow each chunk here: a reader has to reach all buckets in which the class
 `upkeep` adds each pack during its walk. Missing copies and pieces are counted by repair.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

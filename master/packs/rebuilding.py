@@ -8,8 +8,6 @@ As for replicas, a dead server is waited for, unless the pack is endangered: onl
 sound.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Sequence

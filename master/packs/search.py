@@ -13,14 +13,11 @@ A dump does not know the servers that were added after it, and these may have pa
 its chunks has no data, the search goes on for `pack_search_s` after its last round.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 import trio
 
@@ -47,7 +44,6 @@ from master.state.recovery import recovering
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 AT_ONCE = 16  # packs, servers or buckets
 LOOK_S = 0.25
@@ -246,7 +242,7 @@ class PackSearch:
             await _each(problems, self.adoptions.take_recipes, [pack.number])
 
 
-async def _each(
+async def _each[T](
     problems: list[str], work: Callable[[T], Awaitable[None]], items: Sequence[T]
 ) -> None:
     """Work on several items at a time. The first Failure goes to `problems`."""

@@ -4,8 +4,6 @@ A request to apply or compact keeps no state that matters: the client repeats it
 left, so it goes on under a new leader.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable, Iterator
 

@@ -7,8 +7,6 @@ Two jobs that run at the same time cannot use each other's packs. So a chunk wit
 another job has claimed waits for that job.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -14,8 +14,6 @@ out, and a chunk's commit fails if one of its items is gone. While a recovery se
 item of an old pack counts as dead: a recipe that is not found yet may need it.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import math

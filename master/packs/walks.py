@@ -5,13 +5,10 @@ walks there is a longer pause, so a large cluster spends a bounded share of its 
 that cannot be read is passed over; `dfs fsck` reports it.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import islice
-from typing import Generic, TypeVar
 
 import trio
 
@@ -24,7 +21,6 @@ from master.state.packs import pack_rows
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 PAGE = 256
 SLICE_S = 0.005
@@ -69,7 +65,7 @@ async def used_items(tables: Tables, pack: int) -> int:
     return used
 
 
-class Repeated(LeaderJob, Generic[T]):
+class Repeated[T](LeaderJob):
     """Repeats a walk at an interval, and when it is woken. `last` is the newest result."""
 
     def __init__(

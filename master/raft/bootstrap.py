@@ -9,8 +9,6 @@ A disk that lost its contents cannot found a second cluster. Its master learns f
 there is a cluster, or hears nothing and waits.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 

@@ -5,8 +5,6 @@ and under the next leader the time would not advance for days. So the masters ex
 A leader whose clock differs from most others uses theirs.
 """
 
-from __future__ import annotations
-
 from dfs.runtime import Env
 
 NS = 1_000_000_000

@@ -18,8 +18,6 @@ or repeat a failed command for ever (H11). The log never contains a pickle. Name
 `_SyncObj__` are pysyncobj's private ones; they are used in this file only.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -11,8 +11,6 @@ time of their start. There are two checks:
   processes run. Then the later one is refused, unless it alone is at the registered address.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dfs.config import Raft

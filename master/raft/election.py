@@ -14,8 +14,6 @@ Lease and stickiness use `boottime`, which goes on while a machine sleeps. Retri
 `transport` sends and receives the messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dfs.config import Raft

@@ -5,8 +5,6 @@ state needs no flush at once, since the log has it. It is written after `apply_f
 flushes write only new entries. A master whose disk refuses a flush ends.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NoReturn
 

@@ -10,8 +10,6 @@ The followers that have acknowledged the most are not spare. So when one of them
 waits for `together_s` at most, and the follower that has answered first takes its place.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

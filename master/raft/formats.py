@@ -28,8 +28,6 @@ Messages between masters are msgpack maps in the payload of a `RaftMessage` noti
 kind of message, and `FIELDS` below has the required fields and their types.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 These functions only read this master's store.
 """
 
-from __future__ import annotations
-
 from dfs.rules.levels import OURS, Release, refusal
 from master.raft import membership
 from master.raft.formats import Member, Message

@@ -12,8 +12,6 @@ pysyncobj's own journal is an mmap that is never synced, is rewritten in place w
 (H16). `trim` keeps as many entries as the caller wants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, overload
 

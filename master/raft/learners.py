@@ -4,8 +4,6 @@ The operator's command repeats its request until the master is added. If the req
 leader drops the learner.
 """
 
-from __future__ import annotations
-
 from dfs.runtime import Env
 
 LEARNER_S = 60.0  # how long a learner stays without a new request

@@ -14,8 +14,6 @@ A connection becomes a link when the node has accepted its hello. A link that re
 `master.raft.node` decides what is sent, and handles what is received.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -11,8 +11,6 @@ a leader. If this one led, its leadership ends with the first message of the new
 Invariant: nothing here changes the log, the term or the vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

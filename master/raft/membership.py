@@ -16,8 +16,6 @@ has lost its disk, including votes and entries that it had acknowledged. It must
 again, but may come back under a new id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from dfs.errors import Code, Failure, unknown_format

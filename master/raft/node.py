@@ -18,8 +18,6 @@ between two flushes. A master with an empty disk takes part once it knows the fo
 (`membership`). So is a second process on a copy of a member's disk (`duplicate_members`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

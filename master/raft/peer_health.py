@@ -4,8 +4,6 @@ Raft carries each master's report to the others in its `alive` messages. These a
 pass a link that loses large frames. In return it learns which masters should not lead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

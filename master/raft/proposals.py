@@ -7,8 +7,6 @@ once (H18). Commands in an entry may still be committed by the next leader, so t
 unknown. Commands in the queue were never proposed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any

@@ -8,8 +8,6 @@ whether a snapshot can be fetched. Importing this module replaces the globals fo
 The module has no state of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pysyncobj import syncobj

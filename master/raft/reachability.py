@@ -12,8 +12,6 @@ which the leader registers. A master that reports no results counts as being
 able to connect to all others.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping

@@ -17,8 +17,6 @@ needs it any more, or at the next start. pysyncobj must not know these names, si
 the files (H13). Their format is that of the store.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds a successor for the leader, and checks for a majority without a certain master."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from dfs.errors import Code, Failure

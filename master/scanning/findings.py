@@ -5,14 +5,11 @@ since the last event, so that the caller can pause between any two. A `Found` ha
 repairs it, if that is possible without loss. `saved` is what the repair deletes.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
-from typing import TypeVar
 
 import msgpack
 
@@ -24,8 +21,6 @@ from dfs.rules.chunk.handles import is_of_pack, is_piece
 from master.state.commands import AdjustCounts, AdjustInode, AttachInode, MendRecords, RecordChange
 from master.state.records import Chunk
 from master.state.snapshots.past import Old
-
-T = TypeVar("T")
 
 RECORDS_PER_TICK = 128  # between two events of a check, so that slices stay short
 
@@ -215,7 +210,7 @@ class Unreadable(Exception):
     """A record that cannot be decoded. The message says why."""
 
 
-def decoded(decode: Callable[[bytes], T], value: bytes) -> T:
+def decoded[T](decode: Callable[[bytes], T], value: bytes) -> T:
     """Decode a record. Raises Unreadable for any bytes that cannot be decoded."""
     try:
         return decode(value)

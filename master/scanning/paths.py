@@ -4,8 +4,6 @@ One pass over all entries finds a name for each of a limited number of inodes. T
 follows the parents of directories, and only these parents are searched for the directories' names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import islice

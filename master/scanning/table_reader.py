@@ -1,7 +1,5 @@
 """Reads tables in order, one inode at a time, so that a check never has a whole table in memory."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from functools import partial

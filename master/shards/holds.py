@@ -5,8 +5,6 @@ its owners are recalled, which write out what they have. `Hold.READ_ONLY` enters
 in which none is left. After a failover the request is simply repeated.
 """
 
-from __future__ import annotations
-
 import errno
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 No master talks to another shard. Commands do whatever concerns several (`dfs.admin.shards`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What any master says of its shard in its status."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from contextlib import suppress

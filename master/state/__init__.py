@@ -19,8 +19,6 @@ implement the commands by subject:
 All modules work on `master.tables.Tables` and use no clock, no randomness, no disk and no network.
 """
 
-from __future__ import annotations
-
 from master.state.machine import StateMachine
 
 __all__ = ["StateMachine"]

@@ -15,8 +15,6 @@ The record is in `settings` under "leaps": the byte of its format, 1, then for e
 before and after it (ns since 1970 UTC, 64 bits each), the oldest jump first.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import suppress

@@ -10,8 +10,6 @@ others, or `Refused`.
 The commands that change the membership of the masters are in `master.raft`.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.metadata import Numbered
@@ -411,7 +409,7 @@ class TakeSnapshot(Message, tag=300):
 
 
 class ProtectSnapshot(Message, tag=1790):
-    """A rewind to that snapshot begins (`master.state.snapshots.occasions`). Answers Done, or ENOENT."""
+    """A rewind to that snapshot begins (`snapshots.occasions`). Answers Done, or ENOENT."""
 
     number: int
     volume: int
@@ -444,7 +442,7 @@ class DropSnapshot(Message, tag=302):
 
 
 class SweepPast(Message, tag=303):
-    """Deal with up to `limit` records of a removed snapshot (`master.state.snapshots.past`). Answers Done."""
+    """Deal with up to `limit` records of a removed snapshot (`snapshots.past`). Answers Done."""
 
     limit: int
 

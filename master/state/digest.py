@@ -6,8 +6,6 @@ A dump stores its records in the same form (`master.backup.format`), so they can
 are.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 

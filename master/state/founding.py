@@ -7,8 +7,6 @@ level, and another whenever masters are founded from it again. A mirror has its 
 The record is "founding" in `settings`: a number (`master.state.records`).
 """
 
-from __future__ import annotations
-
 import struct
 
 from dfs.errors import Failure

@@ -5,8 +5,6 @@ no I/O except on the tables. `apply` has an answer for any bytes. It raises only
 tables (a failing disk, a record of an unknown format), and then the node must end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -3,13 +3,10 @@
 Queries about the namespace alone are in `dfs.rules.namespace.queries`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import TypeVar
 
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
@@ -25,8 +22,6 @@ from master.state import digest, records, snapshots
 from master.state.chunks import chunkmap
 from master.state.records import Chunk, Counters, Mode, SessionRecord
 from master.tables import STATE_TABLES
-
-T = TypeVar("T")
 
 DOT_COOKIE, DOTDOT_COOKIE = 1, 2
 
@@ -87,7 +82,7 @@ def replica_sets(
         yield *records.decode_replica_set_key(set_key), 1 if count is None else count
 
 
-def _readable(decode: Callable[[bytes], T], value: bytes) -> T | None:
+def _readable[T](decode: Callable[[bytes], T], value: bytes) -> T | None:
     """Decode the record, or return None if it is unreadable. `dfs fsck` reports such records."""
     try:
         return decode(value)

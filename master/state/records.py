@@ -38,8 +38,6 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "quota t", # inode    see `master.state.quotas.temporary_quotas`
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -32,8 +32,6 @@ when the recovery has ended.
 UTF-8 what the state came from.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace

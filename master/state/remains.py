@@ -9,8 +9,6 @@ message; `#` is a number of 64 bits:
     "remains i", # session    `Inheritance`: what only the mount needs
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import islice

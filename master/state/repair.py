@@ -5,8 +5,6 @@ changed since the check. Records change only if they still have the value that t
 are corrected by their error, which no operation alters. `master.check` decides what is wrong.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from typing import Final

@@ -1,7 +1,5 @@
 """Whether a search process is expected: then `settings` has "search", the byte of its format, 1."""
 
-from __future__ import annotations
-
 from dfs.messages.common import Done
 from dfs.messages.search import ExpectSearch
 from dfs.rules.levels import OFFICE

@@ -7,8 +7,6 @@ number (`RETRYABLE`) are not stored, since that operation was not applied. Old a
 few at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -8,8 +8,6 @@ other tables are written directly, so they may be read from `tables` at any time
 Invariant: a command refuses before its first change. There is no roll-back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from dfs.layout import ROOT_INODE

@@ -10,8 +10,6 @@ Counters in the state would cost every write. So the leader walks through the hi
 again while volumes have credentials, and a limit takes effect after the next walk.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_right
 from collections import defaultdict

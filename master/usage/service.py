@@ -1,7 +1,5 @@
 """Answers `dfs usage`: counts all inodes on request, and samples the used space every hour."""
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections import Counter

@@ -4,8 +4,6 @@ The state changes meanwhile, so a result is of no single moment. A row that cann
 over; `dfs fsck` reports it.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable

@@ -22,8 +22,6 @@ Time passes in steps of the wall clock (`ageing_clock.py`), and that distorts:
   days. So these reach their limits within the first half of the run.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

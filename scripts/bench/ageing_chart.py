@@ -3,8 +3,6 @@
 A panel has a line for each quantity. Of a group with many, it has those with the highest peaks.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

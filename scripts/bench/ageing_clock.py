@@ -10,8 +10,6 @@ The processes map a file with two numbers, both in nanoseconds:
   the new time. Otherwise a job would find nothing due, and pause again.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

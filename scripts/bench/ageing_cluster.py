@@ -3,8 +3,6 @@
 A step returns when the cluster has done what became due in it. Nothing waits for a fixed time.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

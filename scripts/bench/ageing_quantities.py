@@ -4,8 +4,6 @@ A quantity's name is `GROUP: WHAT`. A group has one unit, and one panel in the c
 gateways' records have a quantity for each kind, so that a slow leak is not lost in a large sum.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

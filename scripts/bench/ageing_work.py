@@ -4,8 +4,6 @@ The live data keeps its size. Each kind of work also leaves things behind, as pe
 tokens, links, locks and uploads that nobody ends. The cluster has to remove those by itself.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

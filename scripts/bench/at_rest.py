@@ -12,8 +12,6 @@ With --memory, so many MiB of made-up data are packed, and then ten times as man
 Exit code 1 if a figure misses its target.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

@@ -5,8 +5,6 @@ that no run has used for a week is removed. An exported tree is complete: it app
 Its environment is made by the commit's own `scripts/setup`, which does nothing when all is there.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -9,8 +9,6 @@ The last line is the local bound: the same bytes written three times with pwrite
 same file system. No master takes part: the client names the chain itself.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

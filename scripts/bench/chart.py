@@ -7,8 +7,6 @@ Each line has a bar from 1 to the median, on a logarithmic axis, so that half as
 twice as fast. The chart has its own background, and looks the same on light and dark pages.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -8,8 +8,6 @@ elections, state, timeouts or second client. A commit of dfs is a chmod and an f
 it also has requests of the kernel. Both run on hosts as in `peers.py --hosts`, in turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import select

@@ -12,8 +12,6 @@ that has it. The alert's command is then run. It must bring all documents back, 
 colleague's new file alone. The slow kind takes an hour. Exit code 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -3,8 +3,6 @@
 Each runs in a folder whose three subfolders have 60 real documents with the given endings.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 MIXED = "docx", "pdf", "jpg", "png", "txt", "html"

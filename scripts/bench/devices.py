@@ -16,8 +16,6 @@ second another client creates files in random homes. The delay runs from before 
 device has the new name. Exit code 1 if a figure misses its target.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import re
@@ -36,7 +34,7 @@ from itertools import cycle
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
-from typing import NamedTuple, NoReturn, TypeVar
+from typing import NamedTuple, NoReturn
 
 import msgspec
 import trio
@@ -61,8 +59,6 @@ from dfs.messages.operations import Create
 from dfs.remote.drive.desktop.notifications import OFFERS_S
 from dfs.remote.sync_protocol import messages
 from dfs.runtime.real import RealEnv
-
-T = TypeVar("T")
 
 DEVICES_EACH, FIRST_UID, AT_ONCE = 2, 100_000, 64
 PERIOD_S, PATIENCE_S = messages.WAIT_MAX_S, 120.0
@@ -219,7 +215,7 @@ class Device:
         while line := await self._connection.chunk():
             yield msgspec.json.decode(line, type=messages.Waited)
 
-    async def _call(self, route: str, asked: object, kind: type[T]) -> T:
+    async def _call[T](self, route: str, asked: object, kind: type[T]) -> T:
         body = await self._connection.call("POST", f"sync/{route}", msgspec.msgpack.encode(asked))
         return msgspec.msgpack.decode(body, type=kind)
 

@@ -9,8 +9,6 @@ memory, then a listing of all. Rates that fall or memory that rises with the num
 surprise to look for.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -12,8 +12,6 @@ With --scale, dfs uploads N files and ten times as many, downloads them, and idl
 Exit code 1 if a figure misses its target.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

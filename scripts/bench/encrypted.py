@@ -10,8 +10,6 @@ Processor time and peak memory are the client's.
 Exit code 1 if a speed is below 0.7, or a client has needed over 100 MB more than the plain one.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -8,8 +8,6 @@ those of the killed server are endangered. The clock skips idle times, and advan
 time that the masters use, as if they shared one core. Chunkservers have their own.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import logging

@@ -6,8 +6,6 @@ their default settings, and do not encrypt. SeaweedFS gets a larger disk cache, 
 off. All run at the same priority. GlusterFS leaves a few sockets in /run/gluster.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

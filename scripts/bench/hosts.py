@@ -5,8 +5,6 @@ namespaces. Every process in them was started from here, and is killed at the en
 go too. What runs on the hosts is up to `hosted.py`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import math
 import os
@@ -21,12 +19,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import wire
 from workloads.place import Refused, run, timed
 
-T = TypeVar("T")
 SWITCH, SERVERS, CLIENTS = 0, (1, 2, 3), (4, 5)  # further clients get the next numbers
 HOSTS = SERVERS + CLIENTS
 CLONE_NEWNET = 0x40000000
@@ -150,7 +147,7 @@ class Hosts:
             with client, listener.accept()[0] as server:
                 return 1e3 * statistics.median(timed(there_and_back) for _ in range(100))
 
-    def _call(self, host: int, function: Callable[..., T], *arguments: object) -> T:
+    def _call[T](self, host: int, function: Callable[..., T], *arguments: object) -> T:
         def on_host() -> T:
             system_call("setns", self._namespaces[host], CLONE_NEWNET)
             return function(*arguments)
@@ -192,7 +189,7 @@ def new_namespace() -> int:
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY)
 
 
-def in_thread(work: Callable[[], T]) -> T:
+def in_thread[T](work: Callable[[], T]) -> T:
     """Each thread has its own network, and the caller's must not change."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(work).result()

@@ -19,8 +19,6 @@ Time is compressed, by default 1,440 times, and that distorts:
 - Work that a cluster does in the background may fall into the other variant's turn.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sqlite3

@@ -7,8 +7,6 @@ Both use one local cluster. Before each read the kernel drops the pages that it 
 file; the chunkservers' files stay cached for both. The table has the median and the range in MiB/s.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -10,8 +10,6 @@ after a minute without any. A mount may use what `cache_bytes`, `dirty_bytes` an
 `buffer_pool_bytes` allow, and 150 MiB beside.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -7,8 +7,6 @@ docs/reference/performance.md). The last line is what prometheus_client's own co
 instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import timeit
 from collections.abc import Callable

@@ -11,8 +11,6 @@ local directory at the other site; its time is that of one call. Bulk data has a
 Exit code 1 if a figure misses its target.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

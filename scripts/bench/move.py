@@ -11,8 +11,6 @@ With --files, one volume of so many small files moves once. Some of them are rew
 last pass that finds it writable, which is the worst moment. It shows for how long it is read-only.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

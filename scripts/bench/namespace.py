@@ -12,8 +12,6 @@ the masters, or of the one that starts.
 A million files take about five minutes on two cores. Ten million take an hour, and 20 GB.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

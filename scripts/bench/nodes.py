@@ -27,8 +27,6 @@ Each workload gets new clusters, and gets new ones again after a round that leav
 in them. Before each run the disk is synced, and the servers get up to 2 s to become quiet.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

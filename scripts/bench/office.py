@@ -8,8 +8,6 @@ audit: changes of names through a mount, with the trail off and on in turns.
 photos: Chromium opens a folder twice, beside a new profile that has no cache. Needs root.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import itertools

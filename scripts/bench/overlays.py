@@ -9,8 +9,6 @@ replicas' files is what was written to all three disks. Exit code 1 if that is a
 average.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import statistics

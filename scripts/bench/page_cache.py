@@ -4,8 +4,6 @@ Some virtual machines give back pages that have been idle for a minute. A line t
 from the servers' memory would then measure a varying share of the disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

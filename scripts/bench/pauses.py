@@ -8,8 +8,6 @@ cluster, then while a second client makes small files, then while it overwrites 
 chunk. Each line has the median and the worst of five snapshots.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import statistics

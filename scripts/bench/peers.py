@@ -33,8 +33,6 @@ A cold client is a mount made anew. Where that cannot be done (a directory that 
 somebody else) only the kernel's caches are dropped, if that is permitted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """The processes that serve a mount, by what they do, and the processor time that they use."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ Processor time hardly depends on what else the machine does, so it compares two 
 others work.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterable
 

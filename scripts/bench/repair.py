@@ -11,8 +11,6 @@ the data that had to be copied, the time from the kill and from the first copy t
 the bandwidth used, the foreground's throughput before and meanwhile, and its longest stall.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json
@@ -26,7 +24,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -37,7 +34,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.runtime.real import RealEnv
 
-R = TypeVar("R")
 MIB = 1 << 20
 FILE_BYTES = 256 * MIB
 FOREGROUND_BYTES = 4 * MIB
@@ -95,7 +91,7 @@ def start(root: Path, cap_bytes_per_s: int, grace_s: float) -> None:
     local(root, "up")
 
 
-def run(root: Path, work: Callable[[Client], Awaitable[R]]) -> R:
+def run[R](root: Path, work: Callable[[Client], Awaitable[R]]) -> R:
     settings = config.load(config.Client, str(root / "client.toml"))
 
     async def connected() -> R:

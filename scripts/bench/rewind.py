@@ -9,8 +9,6 @@ turns. The other files are empty, since they are never read. As a peer, `rsync -
 the same repair once from `.snapshots`, on a mount.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

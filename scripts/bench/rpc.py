@@ -7,8 +7,6 @@ Prints calls per second and CPU time per call on either side with 1 and with 64 
 Run it on an otherwise idle machine; docs/reference/performance.md names the machine of its figures.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -9,8 +9,6 @@ this program for all of them, so what it costs is in every figure; the gateway's
 and memory stand beside. Small objects are served by one core, and asked for by another one.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import http.client

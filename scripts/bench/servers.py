@@ -9,8 +9,6 @@ different sets of them per server. Then it answers directly, so the transport is
 look for.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

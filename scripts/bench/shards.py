@@ -15,8 +15,6 @@ The second table has rates while each master may use only a part of a core, as i
 machine of its own. Without that cap the rates would only show the size of this machine.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

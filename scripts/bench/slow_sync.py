@@ -9,8 +9,6 @@ another, and prints for each: changes per second, the percentiles of a leased re
 Raft term changed, and whether the leader held every chunkserver for alive throughout.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import multiprocessing
@@ -20,7 +18,6 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -30,8 +27,6 @@ from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
 from dfs.runtime.real import RealEnv
-
-R = TypeVar("R")
 
 
 def main() -> None:
@@ -82,7 +77,7 @@ def measure(root: Path, delay_ms: float, seconds: float) -> str:
     )
 
 
-def run(root: Path, work: Callable[[Client], Awaitable[R]]) -> R:
+def run[R](root: Path, work: Callable[[Client], Awaitable[R]]) -> R:
     settings = config.load(config.Client, str(root / "client.toml"))
 
     async def connected() -> R:

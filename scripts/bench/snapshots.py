@@ -8,8 +8,6 @@ empty, 1,000 to a directory, and are written in bulk. A change is a chmod of a r
 them are one log entry. Their time includes writing the store.
 """
 
-from __future__ import annotations
-
 import argparse
 import stat
 import tempfile

@@ -4,8 +4,6 @@ MooseFS has one master. By default it answers an fsync without syncing; `moosefs
 chunks when it closes them, and its change log after each entry.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -16,8 +16,6 @@ replicas are small and new, so they lie closer together than on a disk that has 
 They are written through the mount, which takes longer than all other rows; see `--replicas`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ all keep their data on. All run at the same priority (NICE says which): MooseFS 
 the highest, and so win whenever the machine's cores are wanted for something else besides.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

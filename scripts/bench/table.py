@@ -4,8 +4,6 @@ Systems are compared run by run, since a run measures them right after each othe
 machine down for longer changes both figures, and hardly their ratio.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass

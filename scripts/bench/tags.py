@@ -8,8 +8,6 @@ hits of each query are spread over the whole bucket, and the web gateway has see
 before. Listings and queries take turns. The listing's client does not even parse the XML.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

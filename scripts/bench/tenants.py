@@ -7,8 +7,6 @@ Each tenant is a process with the library and a volume of one local cluster. The
 workloads in several threads, with the limits and without any. The table has medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

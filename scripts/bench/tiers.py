@@ -19,8 +19,6 @@ Policies are compared at equal mean hot space, by interpolating between fixed id
 fixed time the hot tier grows with the data, so `auto` runs with a growing size and a constant one.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import re

@@ -3,8 +3,6 @@
 Only `dfs mirror run` uses the link. Both mounts can be used from outside of the hosts.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

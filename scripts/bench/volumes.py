@@ -11,8 +11,6 @@ missing names in a large directory, after a new mount, so each goes to the leade
 The table has medians, in microseconds for an operation, and the median ratio to the first kind.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

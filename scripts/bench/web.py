@@ -8,8 +8,6 @@ storage of their own would. Small files go four at a time, as a browser sends th
 the mount's line sync each upload before they answer; rclone does not. The table has medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ a second, and the share LOSS of its packets is dropped. Without these limits the
 segments of up to 64 KiB, so a stream costs this process little. `hosts.py` starts and ends it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import heapq
 import itertools

@@ -3,8 +3,6 @@
 What programs do runs beside other tests; what happens when processes die measures stalls.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A file that is saved, moved and closed, and who gets its past."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import count
 

@@ -4,8 +4,6 @@ Ann owns all. `one` and `two` were made through S3, and `added` is a directory i
 name, content and tag is a marker that occurs nowhere else.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 

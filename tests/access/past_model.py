@@ -8,8 +8,6 @@ A snapshot is entered by the folders of its time. Closing one closes all that it
 the documents that have left it since.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from tests.access.model import ANN, BOB, EVE

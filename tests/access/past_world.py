@@ -1,7 +1,5 @@
 """Changes permissions and documents in a cluster, and reads their past by every way in."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from itertools import count

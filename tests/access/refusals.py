@@ -1,7 +1,5 @@
 """The library at a `Rig`, and its refusals of what only S3 may do."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """A simulated site with an S3 gateway, a key for each person, and a bucket of Ann's."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import wraps
 from inspect import Parameter, signature

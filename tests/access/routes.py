@@ -1,7 +1,5 @@
 """What the property test does with each route of the web gateway, and each operation of S3."""
 
-from __future__ import annotations
-
 # These are asked for each file, and their answers are searched for markers.
 READING = """
     GET /files; GET /files/{file_id}; GET /files/{file_id}/ancestors; GET /files/{file_id}/children;

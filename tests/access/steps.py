@@ -1,7 +1,5 @@
 """How programs on a mount read, save and move a file, one system call after the other."""
 
-from __future__ import annotations
-
 from dfs.client.tree import Tree
 from dfs.errors import Failure
 from dfs.files.user_files import Files

@@ -1,7 +1,5 @@
 """Where S3's rules meet those of files: made and added buckets, their past, and quotas."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from itertools import pairwise

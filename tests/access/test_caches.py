@@ -1,7 +1,5 @@
 """The operator's limit for edge caches, and what an erasure says of them."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client import erasure, snapshots

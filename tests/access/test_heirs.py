@@ -1,7 +1,5 @@
 """Today's file decides about its past, whichever saves and moves have led to it."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """What links, leavers and erasures leave reachable."""
 
-from __future__ import annotations
-
 import errno
 import io
 import zipfile

@@ -1,7 +1,5 @@
 """Opening a folder opens none of the S3 versions that were lost in it before."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.trash import TrashCan

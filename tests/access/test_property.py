@@ -1,7 +1,5 @@
 """Nobody gets more than a small model gives, whichever way they come in."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """What has been closed stays closed in snapshots after it has left the trash."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client import snapshots

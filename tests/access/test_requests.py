@@ -1,7 +1,5 @@
 """A request is carried out or refused, and files from mounts fit in."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """What only S3 may do with the files of a bucket, by every other way in."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

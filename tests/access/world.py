@@ -1,7 +1,5 @@
 """Makes the model's changes in a cluster, tries every way in, and notes where the two differ."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from itertools import count

@@ -1,7 +1,5 @@
 """The configuration files that docs/use/sftp-smb-nfs.md shows, made to fit this machine."""
 
-from __future__ import annotations
-
 import re
 
 from tests.house import ROOT

@@ -1,7 +1,5 @@
 """sshd and Samba take the configurations, by their own tests."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

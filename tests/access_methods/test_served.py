@@ -1,7 +1,5 @@
 """Each door on loopback, beside a mounted cluster: in, read-only, and out when it is ended."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -4,8 +4,6 @@ It returns the names of those whom the audit trail must name for it. A new featu
 to `deck`, a new way in adds a class to `ways`, and a new promise adds a check to `model`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

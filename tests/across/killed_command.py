@@ -1,7 +1,5 @@
 """killed_command STEPS UID GID WORDS: runs `dfs WORDS` for a user, for so many changes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

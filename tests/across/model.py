@@ -3,8 +3,6 @@
 The model knows nothing of inodes. A `Document` is the same file whatever is done with it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

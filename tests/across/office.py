@@ -3,8 +3,6 @@
 It uses only commands and public routes, so it also runs against an earlier release.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import os

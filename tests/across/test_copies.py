@@ -1,7 +1,5 @@
 """The awkward tree of `tests.files.test_copies` takes the ways that need real processes."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """Files in a class with a key never reach a server's disk in plain text, by any way in."""
 
-from __future__ import annotations
-
 import io
 import os
 import secrets

@@ -5,8 +5,6 @@ contents, who may read, what is attached to each file, and the audit trail. `--s
 other seeds. `-k shards` runs them on three shards.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from random import Random

@@ -1,7 +1,5 @@
 """Snapshots and trash of a release without heirs are closed by what happens after the upgrade."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -3,8 +3,6 @@
 Paths are the cluster's. `saves` names the methods that replace a file's contents.
 """
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from contextlib import contextmanager

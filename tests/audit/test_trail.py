@@ -1,7 +1,5 @@
 """The audit trail, simulated: each change once, whose it is, and what tampering shows."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 from contextlib import suppress

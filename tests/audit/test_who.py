@@ -1,7 +1,5 @@
 """The trail names who has really seen or changed a file."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """How `scripts/bench/ageing.py` judges and draws a series, and a short run of it."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """What `scripts/bench/chart.py` draws of the figures of `peers.py`."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """What `scripts/bench/nodes.py` accepts, counts and marks. A local directory is all its mounts."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

@@ -1,7 +1,5 @@
 """What `scripts/bench/peers.py` accepts, chooses and marks. Nothing is timed."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import shutil

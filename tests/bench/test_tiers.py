@@ -1,7 +1,5 @@
 """`scripts/bench/tiers.py` on a trace whose results can be worked out."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 

@@ -1,7 +1,5 @@
 """The pure parts of packs. The vectors pin what is stored, whatever the libraries' versions."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from random import Random
 

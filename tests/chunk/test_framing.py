@@ -1,7 +1,5 @@
 """Items of kind 2: their format, the sizes of their frames, and damage to them."""
 
-from __future__ import annotations
-
 import sysconfig
 from pathlib import Path
 from random import Random

@@ -3,8 +3,6 @@
 The leader speaks the real protocol over the real RPC; what it knows is set by the test.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """What all tests of chunkservers have in common."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conftest import ExpectedLogs

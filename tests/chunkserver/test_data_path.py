@@ -1,7 +1,5 @@
 """Writes down a chain of three real servers, on loopback and on the simulated world."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A server that may stand on an old copy of its disk: what it serves, and when."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Code, Failure

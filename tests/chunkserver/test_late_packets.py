@@ -1,7 +1,5 @@
 """Packets of a connection that their sender has given up, delivered after newer ones."""
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import WriteChunk
 from dfs.rules.chunk.checksums import piece_checksums

@@ -1,7 +1,5 @@
 """Finding the leader, reporting, orders, and heartbeats that nothing delays."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a chunkserver lists for fsck: pages in the order of handles, and verified replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import cast

@@ -1,7 +1,5 @@
 """A server remembers its masters over restarts and broken files: which they are, and where."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Where a chunkserver says that others find it."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A real cluster of processes for the verbs, one for the whole run; a directory for each test."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -12,8 +12,6 @@ Chunkservers 1 and 2 live (8 chunks on /disk1 of each, none on /disk2), 3 is dea
 4 is dead and empty.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -5,8 +5,6 @@
 Prints its session's number, and lives until it is killed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

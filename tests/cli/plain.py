@@ -1,8 +1,6 @@
 """Plain values for tests of judgement and rendering: a cluster that is well, and changes to it."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,8 +18,6 @@ from dfs.messages.cluster import (
 from dfs.net.rpc.codec import Message
 from dfs.rules.levels import Release
 
-M = TypeVar("M", bound=Message)
-
 DISK = DiskReport("/data", 100, 50, 8, healthy=True, held_bytes=50)
 SERVERS = tuple(ServerStatus(i, f"s{i}", "z", True, (DISK,), 8, "9.1") for i in (1, 2, 3))
 MASTERS = tuple(
@@ -30,7 +26,7 @@ MASTERS = tuple(
 IDLE = RepairStatus((), (), 0.0, 0, 0.0)
 
 
-def but(value: M, **changes: Any) -> M:
+def but[M: Message](value: M, **changes: Any) -> M:
     """The same message with other fields."""
     return msgspec.structs.replace(value, **changes)
 

@@ -1,7 +1,5 @@
 """`dfs bench`, on local directories. How fast they are is of no interest."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

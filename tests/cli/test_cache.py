@@ -1,7 +1,5 @@
 """`dfs cache`, beside a program that uses the same directory through the library."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`dfs completion`: each shell's script names the program and completes commands."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The program as a whole: instant help, one line for every error, documented exit codes."""
 
-from __future__ import annotations
-
 import errno
 import importlib.metadata
 import os

@@ -1,7 +1,5 @@
 """`dfs meta` on a running cluster: dumps that are whole, and what keeps them."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Numbers that are too large for messages and files are refused before anything is sent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

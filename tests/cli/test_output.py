@@ -1,7 +1,5 @@
 """What is printed: sizes, tables, names that could drive a terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """No command drops the value of an option that is given twice."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -5,8 +5,6 @@ brings about at a given moment: a certain request is refused, a server takes req
 answers, an answer is lost.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -4,8 +4,6 @@ The servers are those of `SimCluster`, which asks its world for a clock and for 
 node is a `RealEnv`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

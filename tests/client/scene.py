@@ -1,7 +1,5 @@
 """Test scenes with clients on a simulated cluster. They are opened like mounts or like commands."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Writes small files as `tar` does, so that they travel in batches."""
 
-from __future__ import annotations
-
 from dfs.client import Client, OpenFile
 from dfs.client.chunks.write_batches import GATHER_S
 from dfs.messages.common import ROOT

@@ -1,7 +1,5 @@
 """Bytes with holes: what a file should hold."""
 
-from __future__ import annotations
-
 PIECE = 64 * 1024
 
 

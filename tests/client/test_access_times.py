@@ -1,7 +1,5 @@
 """Which reads are noted as access times."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client.access_times import Policy

@@ -1,7 +1,5 @@
 """Bad requests and bad answers of `ReadChunks`."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.chunks.batched_reads import read_chunks

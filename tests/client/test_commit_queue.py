@@ -1,7 +1,5 @@
 """Changes that the masters do not know yet go to them in few batches, or when somebody waits."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 

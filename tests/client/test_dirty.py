@@ -1,7 +1,5 @@
 """The buffer of unsent writes against a plain byte string."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

@@ -1,7 +1,5 @@
 """Masters and chunkservers that fail under the client: stalls, never errors, while any is left."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from itertools import cycle

@@ -1,7 +1,5 @@
 """fallocate(2) of small files: they stay rows of the masters, and keep the room they were given."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

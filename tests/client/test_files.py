@@ -1,7 +1,5 @@
 """Reading and writing through the client, nothing going wrong."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Programs that ask for free space all the time do not have the leader asked each time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client.client import SPACE_S

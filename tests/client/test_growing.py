@@ -1,7 +1,5 @@
 """A write that leaves a gap shows zeros there, whatever a client that died has written to it."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A client reads replicas on its own machine from their files, and never sees what is outdated."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a client knows of a file's chunks while answers about them are on their way."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The same client over real sockets, on real disks and in real time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What was merged leaves the rows that its parts would have left."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field

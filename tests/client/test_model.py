@@ -4,8 +4,6 @@ Each file is used through two mounts. Whatever is flushed, in flight or cached, 
 all steps before it have written. At the end the replicas are equal and hold the file.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from pathlib import Path

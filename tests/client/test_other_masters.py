@@ -1,7 +1,5 @@
 """A configured master that is none of this cluster's: replaced, or with another key."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `tests/leases/test_outages.py` has the outages in which chunkservers end.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Read-ahead across files: what it saves, what it wastes, and that it never shows old bytes."""
 
-from __future__ import annotations
-
 import gc
 import random
 import weakref

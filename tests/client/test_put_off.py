@@ -1,7 +1,5 @@
 """A change that was put off, in doubt, while its session ended."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Readers use buffers again, and never see what these held before."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

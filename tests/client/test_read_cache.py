@@ -1,7 +1,5 @@
 """The read cache: never more than its bound, never what has been overwritten."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Files that are removed before their data is written out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client.restore import Restore

@@ -1,7 +1,5 @@
 """When a client permits a run of writes, within which limits, and what becomes of its data."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Clients read snapshots as inodes that nobody can change, and restore files by cloning them."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable

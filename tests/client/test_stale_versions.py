@@ -1,7 +1,5 @@
 """What a writer makes of its chunk's version: whom it blames, and which syncs it believes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Servers and their disks work while a program goes on writing."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref

@@ -1,7 +1,5 @@
 """What fsync promises, and that no write error is dropped on the way to whoever must hear of it."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients that commit each change before they answer, and commands, which commit at the end."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial

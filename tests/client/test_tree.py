@@ -1,7 +1,5 @@
 """Walking path names as one user."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The bookkeeping of what an fsync has to cover."""
 
-from __future__ import annotations
-
 from dfs.client.file.data_versions import Unsynced
 from dfs.messages.metadata import ChunkLocation
 

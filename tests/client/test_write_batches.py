@@ -1,7 +1,5 @@
 """Small new files travel in batches, and arrive whole whatever happens to a batch."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

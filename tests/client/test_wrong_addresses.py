@@ -1,7 +1,5 @@
 """Configurations that name another cluster, or addresses where no master serves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

@@ -3,8 +3,6 @@
 A reader is a function of offset and length, and a writer one of offset and data.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -12,8 +12,6 @@ mount may see its bytes, and then the old ones again.
 The rules for names are in `tests.coherence.name_checker`.
 """
 
-from __future__ import annotations
-
 import operator
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ Each scene gets a new folder, which is removed afterwards. When a program is stu
 saved before anything is killed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 Each transaction raises a counter and adds a row with its value. Only the newest rows are kept.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Programs that move the end of a file, and programs that look at it. No byte written is zero."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

@@ -4,8 +4,6 @@ Faults of mounts are added to the history, with intervals that include the real 
 excuses anything.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """What the checkers find in a history."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

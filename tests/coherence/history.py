@@ -14,8 +14,6 @@ these rules:
 - A directory that is renamed never has entries.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

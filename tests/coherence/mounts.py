@@ -4,8 +4,6 @@ Mounts read nothing from replicas' files (`local_replicas = 0`). Lanes and a dis
 other, so every second mount has a `cache_dir`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

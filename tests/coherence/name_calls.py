@@ -4,8 +4,6 @@ Names are relative to the working directory. So when a killed mount is detached,
 errors, and do not find the empty directory below it.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

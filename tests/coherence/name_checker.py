@@ -12,8 +12,6 @@ names of one rename change. It excuses only this:
 - Until a change returns, other programs of its own mount may see the old name or mode.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

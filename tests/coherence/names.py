@@ -6,8 +6,6 @@ hand-over. Shared names are replaced by new ones after some dozens of changes, w
 checker fast. A file that is made under a name of its own has that name as its label.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from posixpath import dirname, split

@@ -4,8 +4,6 @@ The calling process never touches a mount, so it cannot hang with one. A program
 before it makes it, so its history is complete even if a signal ends it. It ends at its first error.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import json

@@ -8,8 +8,6 @@ none rejects what one file system could do. The time grows with changes times ca
 What a lost mount did or saw may be undone. It proves nothing about calls that end after the loss.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ violation, the round's history and all logs are saved. A stuck program ends the 
 mounts' tasks and the kernel's stacks are saved as well.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import json

@@ -3,8 +3,6 @@
 A scene is a function of its places, one for each mount and at least two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 

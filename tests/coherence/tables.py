@@ -4,8 +4,6 @@ A record repeats one word of eight bytes: its version, and the version plus a nu
 own. So a word shows if it was read while it changed, belongs elsewhere, or was never written.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -1,7 +1,5 @@
 """The checker accepts what one file system may do, and names each thing that it may not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

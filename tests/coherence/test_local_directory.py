@@ -1,7 +1,5 @@
 """The scenes find nothing on a local file system, and do find it when mounts are incoherent."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

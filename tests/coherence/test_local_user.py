@@ -1,7 +1,5 @@
 """A user who is not root can work in the local cluster that they have started."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The last mount is that of a user other than root, where the machine lets that user open /dev/fuse.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import multiprocessing

@@ -1,7 +1,5 @@
 """The checker accepts what one file system may do with names, and finds what it may not."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Which scenes and mounts the options of `scripts/coherence` choose."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.coherence.run import NOT_MADE, main, parse, plan

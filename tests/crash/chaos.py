@@ -7,8 +7,6 @@ every copy is compared, the database checked and counted, every clone fsck'ed. P
 longest stall of a small fsynced write, and what was done. Exit code 1 when anything is amiss.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

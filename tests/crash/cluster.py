@@ -1,7 +1,5 @@
 """The cluster under test: `dfs local` with several mounts, and the signals that hit it."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -5,8 +5,6 @@ record of a log repeats the writer and the operation. So a block of another file
 a torn one and zeros are all told from what belongs there, and a failure can say what it found.
 """
 
-from __future__ import annotations
-
 BLOCK_BYTES = 4096
 _STAMP_BYTES = 16
 ZEROS = "zeros"

@@ -12,8 +12,6 @@ server an ext4 of its own on a loop device and make it forget what was never syn
 Round i of seed S is the only round of seed S + i: `--rounds 1 --seed S+i`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -7,8 +7,6 @@ Where the servers have disks of their own there are also power cuts: of everythi
 clients' machines), of one chunkserver, of one master.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Sequence

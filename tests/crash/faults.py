@@ -1,7 +1,5 @@
 """Clusters with broken durability: which faults there are, and the cluster that has one."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -17,8 +17,6 @@ What must hold (`check`):
 Each violation is a sentence; but for `Manifest.load` nothing here does I/O.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -7,8 +7,6 @@ lost from the end only, whole files take each other's place, and no more is lost
 the last seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import io

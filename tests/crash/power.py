@@ -6,8 +6,6 @@ ioctl, which the kernel's developers test crashes with: from then on the disk an
 was never synced is gone when it is mounted again. Needs root and loop devices.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -10,8 +10,6 @@ failure shows the plan, the violated facts and the history of the file concerned
 (manifests, logs, data) is kept.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

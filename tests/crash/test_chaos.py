@@ -1,7 +1,5 @@
 """A short run of `scripts/chaos`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

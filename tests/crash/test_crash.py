@@ -1,7 +1,5 @@
 """A short run of `scripts/crash`, and that each planted fault makes it fail."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path

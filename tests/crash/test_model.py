@@ -1,7 +1,5 @@
 """The judge of the crash test, judged: what it lets pass and what it must not."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

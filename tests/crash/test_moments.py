@@ -1,7 +1,5 @@
 """What is left by a mount that was killed, and that the checks of it can fail."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -6,8 +6,6 @@ after in the manifest, which lies outside of the mount. It also reads what it wr
 is not as it should be. The first error ends it, noted with its operation.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

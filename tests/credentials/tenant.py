@@ -1,7 +1,5 @@
 """A simulated cluster with one volume, and raw connections of a client that ignores the rules."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """One real cluster with a gateway, a mount and an audit trail, and devices that run in the test."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """`dfs drive` with encrypted folders at a real gateway: its commands, shares and team folders."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`crypt://NAME` in the file commands, the library and fsspec, by the cluster and by a gateway."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """The format by itself. `test_gocryptfs.py` compares it with the real program."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Gateways show an encrypted folder as such, find nothing in it, and take no plain names (E6)."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Failure

@@ -1,7 +1,5 @@
 """Debian's gocryptfs and dfs read each other's trees, and no server learns anything of them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

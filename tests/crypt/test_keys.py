@@ -1,7 +1,5 @@
 """`dfs crypt`: making, unlocking and locking, and the device's decision what is encrypted (E1)."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """`trash restore --since` treats locks and journals in an encrypted folder as in a plain one."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

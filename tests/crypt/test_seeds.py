@@ -1,7 +1,5 @@
 """The sync client's simulator in an encrypted folder (`tests.drive.encrypted_run`)."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

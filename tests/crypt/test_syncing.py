@@ -3,8 +3,6 @@
 `test_seeds.py` adds random work and faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """One cluster for each module, with a mount of all of it and one node of the driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

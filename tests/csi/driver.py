@@ -1,7 +1,5 @@
 """The driver's processes beside a real cluster, and a caller in the kubelet's place."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

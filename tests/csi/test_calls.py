@@ -1,7 +1,5 @@
 """Every method over the driver's socket, each of them twice, on a real cluster."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

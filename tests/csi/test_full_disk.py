@@ -1,7 +1,5 @@
 """What the next process of a mount knows of writes that a full or failed disk has refused."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the journal of a mount keeps on the node's disk. The cluster is simulated."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, suppress
 from types import SimpleNamespace
 

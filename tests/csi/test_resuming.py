@@ -1,7 +1,5 @@
 """Programs keep their files, locks and data while the driver's processes are replaced or killed."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

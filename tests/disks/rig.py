@@ -1,7 +1,5 @@
 """A real cluster whose disks can be made to fail, and whose replica files can be damaged."""
 
-from __future__ import annotations
-
 import os
 import signal
 import struct

@@ -1,7 +1,5 @@
 """Damaged replica files: no reader ever sees wrong bytes, zeros, or an error while one is good."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -5,8 +5,6 @@ server's disk fail (`faulty.c`), and ext4's own debugging switches kill a whole 
 read-only under the server's feet.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -1,7 +1,5 @@
 """Masters whose disk fails or whose state is cut short: they refuse, and the others go on."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """Single calls of the sync protocol."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

@@ -1,7 +1,5 @@
 """Ann and Bob at a real gateway, and fixtures for Bob's laptop and for what Ann shares with him."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Sync clients on fake folders, which use the real gateways of a simulated cluster."""
 
-from __future__ import annotations
-
 import math
 import re
 import sqlite3

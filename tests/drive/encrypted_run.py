@@ -3,8 +3,6 @@
 Besides the usual checks, no request has a plain name, line or sum, or the key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator

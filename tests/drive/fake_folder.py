@@ -5,8 +5,6 @@ power cut can leave a new name with an empty file. `before_call` runs before eac
 system calls: that is where users write and processes die.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """Plays a user's steps on a device, and reads the links and modes that result."""
 
-from __future__ import annotations
-
 from tests.drive.devices import Device, Drives
 
 FILES = {"a": b"private", "b": b"public", "d/f": b"inner"}

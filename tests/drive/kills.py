@@ -1,7 +1,5 @@
 """Kills a sync client between a step and its record."""
 
-from __future__ import annotations
-
 from tests.drive.devices import Device, Killed
 
 

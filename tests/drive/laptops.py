@@ -1,7 +1,5 @@
 """Devices that run the real `dfs drive`, and a link to their gateway that can be cut."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -7,8 +7,6 @@ Besides the usual checks, his home gets exactly what he has put there, Ann gets 
 files, and he gets nothing that she writes while the share has ended.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 import msgspec

@@ -11,8 +11,6 @@ At rest a device says "synced" exactly if it has what the cluster has. Its statu
 paths that differs, and each conflict copy.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import logging

@@ -1,7 +1,5 @@
 """What is worth a notification, and how often."""
 
-from __future__ import annotations
-
 from dfs.remote.drive.desktop.alerts import OFFLINE_S, Alerts
 from dfs.remote.drive.engine import HELD_CHANGE
 from dfs.remote.drive.status import Status, Unsynced

@@ -1,7 +1,5 @@
 """What a user ignores or excludes stays so, however it is written and whoever renames it."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

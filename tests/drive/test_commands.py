@@ -1,7 +1,5 @@
 """`dfs drive` as real processes, with real folders, a real gateway and a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

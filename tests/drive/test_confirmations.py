@@ -1,7 +1,5 @@
 """One confirmation of a mass removal counts for that person's other devices, and for no more."""
 
-from __future__ import annotations
-
 import msgspec
 import trio
 

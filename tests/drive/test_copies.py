@@ -1,7 +1,5 @@
 """What a device adds is as private as its original, and gets no link by mistake."""
 
-from __future__ import annotations
-
 from dfs.client import classes
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT

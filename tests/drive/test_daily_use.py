@@ -1,7 +1,5 @@
 """Accepted shares, history on local paths and a new address: real folders at a real gateway."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

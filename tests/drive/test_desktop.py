@@ -1,7 +1,5 @@
 """Notifications at dunst, and the icon in a real panel: under Xvfb, on a private session bus."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A share that ends in the midst of a sync, at each of the gateway's lookups in turn."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from itertools import count
 

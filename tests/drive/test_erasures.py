@@ -1,7 +1,5 @@
 """A device purges from its local trash what the cluster has erased, and nothing else."""
 
-from __future__ import annotations
-
 from dfs.client import erasure
 from dfs.messages.erasure import Outcome, PlanErasure
 from tests.drive.devices import in_turn, on_drives, two_devices

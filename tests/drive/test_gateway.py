@@ -1,7 +1,5 @@
 """What the gateway's calls for sync clients refuse, and the login of a device."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 

@@ -1,7 +1,5 @@
 """Links and modes stay with a file or folder, whatever a device does between two syncs."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.tree import Tree

@@ -4,8 +4,6 @@ The simulator meets that once in thousands of seeds. Here one kill hits many fol
 history of its own. If only one user writes, the result has to be exactly their files.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from random import Random

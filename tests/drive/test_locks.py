@@ -1,7 +1,5 @@
 """The sync client and the locks of WebDAV."""
 
-from __future__ import annotations
-
 from tests.drive.devices import two_devices, with_drives
 from tests.gateway.web.site import ANN
 

@@ -1,7 +1,5 @@
 """A device that waits: one request lasts many periods, and ends when it has to."""
 
-from __future__ import annotations
-
 from contextlib import aclosing, closing
 from functools import partial
 from itertools import pairwise

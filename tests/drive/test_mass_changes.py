@@ -1,7 +1,5 @@
 """Changes that look like ransomware's wait for the user, and ordinary work does not."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 from random import Random

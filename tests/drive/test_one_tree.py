@@ -1,7 +1,5 @@
 """A synced folder and its shares are one tree, and a team's files stay the team's (D11, D17)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from unittest.mock import patch

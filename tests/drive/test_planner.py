@@ -1,7 +1,5 @@
 """The planner on two random edits of one tree, with a model of the steps and of both observers."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import sqlite3

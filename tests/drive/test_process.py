@@ -1,7 +1,5 @@
 """The client's process: it reports a sync's end at once, follows limits, and returns its memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

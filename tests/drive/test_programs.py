@@ -1,7 +1,5 @@
 """Real programs work in synced folders, and accidents delete nothing. All processes are real."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What the status says while large files travel."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

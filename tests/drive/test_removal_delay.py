@@ -1,7 +1,5 @@
 """Deleting an accepted share's folder removes nothing at the cluster, even if that is slow."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.drive.devices import on_drives, two_devices

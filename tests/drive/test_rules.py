@@ -3,8 +3,6 @@
 `test_syncing.py` and `test_gateway.py` have the mutants that need a scenario.
 """
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """The sync client in a bucket that keeps versions: only S3 changes those."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.gateway.s3.gateway import Gateway

@@ -1,7 +1,5 @@
 """The status names conflicts, refusals and work that cannot end, and long transfers get there."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

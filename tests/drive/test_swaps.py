@@ -4,8 +4,6 @@ A cycle lists paths of the cluster. Each moves to the next one, and those that e
 folders with one file. A file's data is its first path.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.messages.common import ROOT

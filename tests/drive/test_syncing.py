@@ -1,7 +1,5 @@
 """What users of the sync client see, on a simulated cluster with real gateways."""
 
-from __future__ import annotations
-
 import sqlite3
 from functools import partial
 from random import Random

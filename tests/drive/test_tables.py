@@ -1,7 +1,5 @@
 """The cache of a table answers as the database would, and leaves the same rows in it."""
 
-from __future__ import annotations
-
 import sqlite3
 from random import Random
 

@@ -1,7 +1,5 @@
 """Files that are named like unfinished ones are never left out silently."""
 
-from __future__ import annotations
-
 from dfs.remote.drive.names import REST_NS
 from tests.drive.devices import on_drives, reasons, two_devices
 

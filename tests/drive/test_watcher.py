@@ -1,7 +1,5 @@
 """Both sources of events name what has changed in a real folder."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import closing

@@ -4,8 +4,6 @@ They need `wine` and `micromamba`, which fetches that Python. `DFS_WINDOWS_PYTHO
 directory of one that has the small installation's libraries already.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ Every write adds a line that no other has. A line is *wanted* until a user who h
 eyes replaces or removes it.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Unlike those of `tests.drive.devices`, its engines know of each other.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -10,8 +10,6 @@ search finds them. `run_seed` checks, without the erasure's own code:
 - No server's file has names or contents that only lost inodes have had.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import stat

@@ -1,7 +1,5 @@
 """A simulated cluster on which tests write files, erase some, and look at what is left."""
 
-from __future__ import annotations
-
 import io
 import stat
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """A scene for each rule of `master.erasure`, and the mutants that it has to notice."""
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Searches real files for a marker: as it is, encoded, and within whatever dfs compresses."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

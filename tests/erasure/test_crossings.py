@@ -1,7 +1,5 @@
 """Erasure beside other features."""
 
-from __future__ import annotations
-
 import functools
 
 import msgspec

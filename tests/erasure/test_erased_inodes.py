@@ -1,7 +1,5 @@
 """The masters can tell for good which inodes were erased, so that devices purge their copies."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.shards.erasures import erased_among

@@ -1,7 +1,5 @@
 """Real processes at two sites: marked files come in by every way, and are erased at both."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Erasures of random histories, and kills at every step of one."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

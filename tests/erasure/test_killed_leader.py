@@ -1,7 +1,5 @@
 """Real processes: the leader gets SIGKILL while an erasure removes names."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Erasure at a source and at its mirror (X9)."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import msgspec

@@ -1,7 +1,5 @@
 """Each rule of erasure holds, and its scene notices when the rule is broken."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Failure

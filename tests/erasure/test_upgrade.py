@@ -1,7 +1,5 @@
 """Erasure of what 0.12.0, the release before erasures, has stored."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.erasure.searching import holders

@@ -1,7 +1,5 @@
 """Commands and an S3 gateway beside the web gateways of a simulated cluster."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 from dfs.cli.files import cp, get, put

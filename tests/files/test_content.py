@@ -1,7 +1,5 @@
 """What is downloaded is one version of a file, and never ciphertext."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from collections.abc import Awaitable

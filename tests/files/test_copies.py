@@ -1,7 +1,5 @@
 """One awkward tree goes through every way to copy or move, and all that it has is compared."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

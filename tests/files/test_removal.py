@@ -1,7 +1,5 @@
 """The removal of a whole tree goes on after a refusal, and comes back from the trash as one."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client.restore import Restore

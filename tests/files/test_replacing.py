@@ -1,7 +1,5 @@
 """Commands and gateways replace a file alike, and killed ones leave nothing that stays."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -8,8 +8,6 @@ is there at all; "failed" how many writes have failed for good, which takes more
 "runs" answers how many writes were answered in runs. At its end it says what "synced" would have.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

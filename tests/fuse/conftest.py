@@ -2,8 +2,6 @@
 DFS_TEST_MOUNT (a directory on a mounted cluster), so that the same tests judge both.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -5,8 +5,6 @@
 The request's pid chooses its fate, and an odd uid has it put back first, as a run of writes does.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

@@ -5,13 +5,10 @@ ones; contents are blocks in dictionaries. As in the client library, sizes and t
 files are known to the "master" only once flushed, and merged into what this client answers.
 """
 
-from __future__ import annotations
-
 import logging
 import stat
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -49,8 +46,6 @@ from master.state.commands import (
 )
 from tests.fuse.memory_locks import MemoryLocking
 from tests.master.state.memory_tables import MemoryTables
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -296,7 +291,7 @@ class MemoryClient:
         await self._ask("stat_fs")
         return FsInfo(1 << 40, 1 << 39, queries.counts(self._tables).inodes, 1 << 39)
 
-    async def unless_silent(self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
+    async def unless_silent[T](self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
         return await ask()
 
     async def perform(self, operation: Operation) -> Answer:

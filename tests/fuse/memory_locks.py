@@ -1,7 +1,5 @@
 """File locks of a file system in memory: nobody has to be asked."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 

@@ -4,8 +4,6 @@ Says "ready" on standard output; logs to standard error; ends when unmounted or 
 then tells on standard output what was flushed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ A mount whose process hangs would leave callers that not even SIGKILL ends, so w
 `end` unmounts it, by force where it must, and kills the process by its pid.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

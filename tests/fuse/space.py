@@ -1,7 +1,5 @@
 """fallocate(2) and the holes of files, as programs see them."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """A mount that is there before any master answers, as after a power cut."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

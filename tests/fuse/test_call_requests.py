@@ -4,8 +4,6 @@ Fields have any values. No request is shorter than its kind demands, since libfu
 in that. `scripts/sanitize` runs more of them.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """The compiled part of the mount: whether it is the one that belongs to this source."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 from fuse import calls

@@ -3,8 +3,6 @@
 It does not see who calls, and its pid means nothing outside.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

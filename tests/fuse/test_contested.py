@@ -1,7 +1,5 @@
 """The kernel caches no names of a directory for as long as others have been changing it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.messages.common import ROOT

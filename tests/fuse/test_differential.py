@@ -4,8 +4,6 @@ Files stay open across steps (the same descriptor number on both sides stands fo
 so that unlinked, renamed and truncated open files are compared too.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """What a mount still does when its kernel is gone."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

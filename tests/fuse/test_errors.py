@@ -1,7 +1,5 @@
 """What leaves a handler, and what the kernel is told."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Coroutine

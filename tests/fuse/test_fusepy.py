@@ -1,7 +1,5 @@
 """The package `fuse` and a module `fuse.py`, as fusepy installs it, work together."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Notices to the kernel: in order, from a thread, bounded, unknown ones ignored."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """What the kernel was told is forgotten before anybody hears that it is."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

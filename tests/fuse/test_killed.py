@@ -1,7 +1,5 @@
 """Programs on a mount whose cluster does not answer: they can be killed, and hold nobody up."""
 
-from __future__ import annotations
-
 import errno
 import signal
 import subprocess

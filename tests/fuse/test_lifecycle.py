@@ -1,7 +1,5 @@
 """How mounts begin and end: stale mountpoints, signals, kill -9, and both commands."""
 
-from __future__ import annotations
-
 import errno
 import json
 import logging

@@ -1,7 +1,5 @@
 """What a mount refuses, and what the kernel does by itself: lines of `docs/reference/posix.md`."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

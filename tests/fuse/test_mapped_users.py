@@ -1,7 +1,5 @@
 """A mount whose credential is one user checks root as that user."""
 
-from __future__ import annotations
-
 import errno
 import os
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a mount's process keeps of the memory that it needed."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Callable

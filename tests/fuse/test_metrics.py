@@ -1,7 +1,5 @@
 """What the kernel asks for is counted, and answered as if nobody counted."""
 
-from __future__ import annotations
-
 import os
 
 import pyfuse3

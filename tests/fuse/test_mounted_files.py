@@ -1,7 +1,5 @@
 """Files on a real mount: what the kernel and the handlers do together."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -1,7 +1,5 @@
 """Names, directories and extended attributes on a real mount."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """One file by several ways at once: mapped, through the kernel's page cache, and past it."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import subprocess

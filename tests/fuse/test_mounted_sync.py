@@ -1,7 +1,5 @@
 """What is durable when, and which errors reach a program: the real client behind a real mount."""
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -1,7 +1,5 @@
 """The paths and options of mounts."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

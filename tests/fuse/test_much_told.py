@@ -1,7 +1,5 @@
 """A kernel knows more names and inodes than notices may wait for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

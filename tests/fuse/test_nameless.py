@@ -1,7 +1,5 @@
 """Files without a name: open(O_TMPFILE), and linkat(2) for those that are to stay."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

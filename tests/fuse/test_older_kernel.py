@@ -1,7 +1,5 @@
 """A few tests of the mount under Debian 12's Linux 6.1. `scripts/kernel` runs the others."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

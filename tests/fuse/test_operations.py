@@ -1,7 +1,5 @@
 """The handlers, called directly: no kernel, a file system in memory behind them."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Mount options: known ones are taken, the others are refused with a word on what to do."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.access_times import Policy

@@ -1,7 +1,5 @@
 """What a program writes beside or over a singly encrypted file gets its key."""
 
-from __future__ import annotations
-
 import errno
 import os
 

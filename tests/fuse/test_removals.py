@@ -1,7 +1,5 @@
 """The mount knows since when a program has been removing a directory."""
 
-from __future__ import annotations
-
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor

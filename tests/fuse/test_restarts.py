@@ -1,7 +1,5 @@
 """Which operations the kernel is asked to begin again, and when."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

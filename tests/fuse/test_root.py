@@ -1,7 +1,5 @@
 """A mount that has begun without a master: the kernel has checked nobody against the true root."""
 
-from __future__ import annotations
-
 import errno
 from typing import cast
 

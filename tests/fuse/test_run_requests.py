@@ -1,7 +1,5 @@
 """Which requests a run answers: `fuse/_runs.c` on a socket in place of /dev/fuse, and its twin."""
 
-from __future__ import annotations
-
 import errno
 import importlib.util
 import math

@@ -1,7 +1,5 @@
 """Runs of small writes on a real mount: when they happen, and that programs cannot tell."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -1,7 +1,5 @@
 """The waiter, on a socket pair in place of /dev/fuse: one byte is one request."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

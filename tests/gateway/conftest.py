@@ -1,7 +1,5 @@
 """Makes the simulated clusters of this folder small."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -4,8 +4,6 @@ The settings are the defaults, except that the mount does not read replicas from
 real machines it could not.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

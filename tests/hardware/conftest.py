@@ -1,7 +1,5 @@
 """The fixture that starts a cluster on modelled hardware."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import ExitStack
 

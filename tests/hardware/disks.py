@@ -4,8 +4,6 @@ The page cache and the journal are the kernel's, so a program causes the same re
 hardware. A new disk is as fast as the model can run.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

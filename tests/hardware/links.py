@@ -4,8 +4,6 @@ The switch drops the packets, so their sender gets no error. The namespaces and 
 belong to `Hosts` of the benchmarks.
 """
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The hosts are the masters m1, m2 and so on, the chunkservers c1, c2 and so on, a
 runs one process, which has the host's name.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

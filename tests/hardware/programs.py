@@ -1,7 +1,5 @@
 """Programs that use a mount in the background, while a test harms the hardware."""
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A real chunkserver falls ill under programs. It is named, avoided, and used again."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 

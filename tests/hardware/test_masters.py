@@ -1,7 +1,5 @@
 """Real masters on slow and hung disks, behind bad links, and under overload."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hardware.links import JUMBO_MTU

@@ -3,8 +3,6 @@
 `DFS_OVERLOAD_S` is the duration of the overload in seconds. The other tests take a third of it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

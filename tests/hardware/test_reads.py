@@ -1,7 +1,5 @@
 """A real mount reads on while the disk of its nearest replica hangs, or that of its cache."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

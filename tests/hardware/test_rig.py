@@ -1,7 +1,5 @@
 """The modelled hardware has the faults that the other tests rely on."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hardware.links import JUMBO_MTU

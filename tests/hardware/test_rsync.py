@@ -1,7 +1,5 @@
 """An ordinary copy into a cluster of spinning disks, one of which hangs."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

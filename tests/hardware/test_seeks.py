@@ -1,7 +1,5 @@
 """Counts the seeks of real chunkservers on ext4, and starts them after power cuts."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """What clients make a gateway hold stays within its budget, and others are still served."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Outgoing connections use the environment's proxy, and trust private authorities."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 import socket

@@ -1,7 +1,5 @@
 """The budget's estimates are large enough: real gateways under floods, measured by the kernel."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """A simulated cluster with a fake key management service, an S3 gateway and the commands."""
 
-from __future__ import annotations
-
 import base64
 import io
 from collections.abc import AsyncIterator, Awaitable, Callable

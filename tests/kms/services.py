@@ -5,8 +5,6 @@ dfs and these tests use; `test_transit.py` compares its answers with Vault's. Va
 environment, contacts nobody, and has the policies of the manual.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

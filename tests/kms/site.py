@@ -1,7 +1,5 @@
 """A cluster of real processes with an S3 gateway and Vault, driven as the manual says."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

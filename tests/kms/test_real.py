@@ -1,7 +1,5 @@
 """Real processes and Vault: it is rotated, sealed and restarted under boto3 and packed reads."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """The rules K1 to K6 on the virtual clock: a scene for each, and mutants that make it fail."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Requests to the service over real sockets: to the fake, and in the long tests to Vault."""
 
-from __future__ import annotations
-
 import base64
 import re
 from contextlib import asynccontextmanager

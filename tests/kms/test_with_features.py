@@ -1,7 +1,5 @@
 """Wrapped keys together with other features, on the virtual clock."""
 
-from __future__ import annotations
-
 import errno
 import re
 from contextlib import asynccontextmanager

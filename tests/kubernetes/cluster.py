@@ -1,7 +1,5 @@
 """A real Kubernetes: its control plane beside the test, and a kubelet on each of some machines."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

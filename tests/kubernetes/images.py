@@ -1,7 +1,5 @@
 """Builds images with buildah and without a registry, as archives for containerd."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 It takes seconds, and needs no builder. The image that users get is built by `images`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """story.py ARCHIVES [SIDECARS]: installs the chart on two nodes, and disturbs pods that write."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """What Helm makes of values as people write them."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tomllib

@@ -5,8 +5,6 @@ csi-provisioner, csi-resizer, csi-snapshotter and snapshot-controller, and with 
 snapshots in `crds/`. Without it volumes are made by hand.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

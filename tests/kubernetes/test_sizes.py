@@ -1,7 +1,5 @@
 """The chart's default disks agree with the servers' default limits, and with the page on sizing."""
 
-from __future__ import annotations
-
 import re
 
 import yaml

@@ -1,7 +1,5 @@
 """The script that gives a chunkserver the zone of its node."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """two_shards.py ARCHIVES: installs the chart with two regions, a node each, and uses both."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Simulated clients that change one file or directory, in turns or all at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 

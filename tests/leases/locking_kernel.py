@@ -11,12 +11,10 @@ Linux:
 - a lock that is free goes to whoever comes, however long others have been waiting.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -30,7 +28,6 @@ from dfs.runtime.broadcast import Broadcast
 from fuse.coherence.invalidation import InvalidateName, Invalidation
 from fuse.coherence.kernel_cache import KernelCache
 
-T = TypeVar("T")
 Place = tuple[int, bytes]
 
 
@@ -143,7 +140,7 @@ class LockingKernel:
 
         return await self._ask(thread, ask)
 
-    async def _ask(self, thread: int, request: Callable[[], Awaitable[T]]) -> T:
+    async def _ask[T](self, thread: int, request: Callable[[], Awaitable[T]]) -> T:
         """One request to the mount, handled in this task."""
         task = trio.lowlevel.current_task()
         self._requests[task] = [thread]

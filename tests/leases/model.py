@@ -18,8 +18,6 @@ Exclusive leases and batches are to come: `Client.leases` and `State.held` then 
 lease is, `Client` has rows of its own that wait, and `Master.pass_gate` is the resident.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

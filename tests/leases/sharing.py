@@ -1,7 +1,5 @@
 """Simulated clients that have one file open, with stand-ins for their kernels and programs."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A client that works through another one's files gets their leases in batches."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

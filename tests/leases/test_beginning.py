@@ -1,7 +1,5 @@
 """Sessions that have begun, or ended, when the answer does not reach their client."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 from typing import Any

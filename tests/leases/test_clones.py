@@ -1,7 +1,5 @@
 """Copies that share chunks, between clients that write, die and forbid."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

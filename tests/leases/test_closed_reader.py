@@ -1,7 +1,5 @@
 """What is read ahead when the last handle is closed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

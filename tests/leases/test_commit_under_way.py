@@ -1,7 +1,5 @@
 """Where the next append goes while a commit is under way and a write fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients that keep changing one file or directory: what a turn costs, and what it passes on."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """What generations of extents are for, and what lies behind a cut when an owner is gone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

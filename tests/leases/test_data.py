@@ -1,7 +1,5 @@
 """What is written through one client is read through another at once, and appends lose nothing."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

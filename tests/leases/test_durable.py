@@ -1,7 +1,5 @@
 """What is durable when a call returns, and what is said when something is not."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sessions that are ended are kept out by the chunkservers, whichever leader began with it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The lease on an open file, as a mount uses it for its kernel's pages and its programs' calls."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

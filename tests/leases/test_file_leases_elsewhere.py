@@ -1,7 +1,5 @@
 """An open file gets a real lease also where its client could never own it."""
 
-from __future__ import annotations
-
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.volume_moves import steps

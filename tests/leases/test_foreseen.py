@@ -1,7 +1,5 @@
 """What a leader foresees of an operation does not hold what its sender has on its way."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What is kept of a file that was given back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

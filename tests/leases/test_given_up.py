@@ -1,7 +1,5 @@
 """Who is killed while the masters change a file for him takes nothing from those who go on."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Collection
 from pathlib import Path

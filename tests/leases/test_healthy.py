@@ -1,7 +1,5 @@
 """Clients that do nothing wrong keep their sessions, whatever comes at the same moment."""
 
-from __future__ import annotations
-
 import dataclasses
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ownership that is no longer used goes back, so that a look never ends a paused node's session."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

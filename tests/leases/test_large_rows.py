@@ -1,7 +1,5 @@
 """Directories whose rows do not fit into one answer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Those to one request come together. Who is told, a kernel, may believe them for 
 that is held here is good.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a client that has lost its right still sends to chunkservers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a client that has ended had still sent to chunkservers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients that change one directory do not wait for each other's kernels, which have it locked."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """What is lost is told, and what was promised is not lost: disks that fail, calls that are off."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Calls on an open file that wait for the masters while its session is lost."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A write that is under way when its session is lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A session that its client gives up while an answer is on its way."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Programs lock more than a new leader could be told of."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The lease protocol holds in every order of events, and planted faults are found."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.leases import model

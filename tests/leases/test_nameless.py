@@ -1,7 +1,5 @@
 """Files without a name, as of open(O_TMPFILE): gone once they are closed, unless they get one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

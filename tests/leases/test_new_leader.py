@@ -1,7 +1,5 @@
 """Who does not need to know what a missing client holds does not wait for it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 

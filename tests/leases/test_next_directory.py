@@ -1,7 +1,5 @@
 """The first page of a directory that is likely to be wanted next."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import Client

@@ -1,7 +1,5 @@
 """A client whose silence was noted believes nothing before that is taken back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

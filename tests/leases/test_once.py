@@ -1,7 +1,5 @@
 """What a session has changed happens once, also when it ends in the middle of a request."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

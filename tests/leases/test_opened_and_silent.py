@@ -1,7 +1,5 @@
 """A file that a client has open which is silent for a while, and whose last name goes then."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

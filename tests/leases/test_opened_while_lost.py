@@ -1,7 +1,5 @@
 """A file without a name that is opened while the session of its client is lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients get a file or a lock in the order of their requests, and wait for no dead one in line."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from functools import partial

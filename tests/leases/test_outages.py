@@ -1,7 +1,5 @@
 """Outages of minutes: what mounts have written waits for servers, and other mounts not for ever."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a client has learnt is not believed any longer than it is true, whatever came in between."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

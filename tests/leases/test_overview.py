@@ -1,7 +1,5 @@
 """What a leader tells of sessions and leases, and what becomes of a session that is dropped."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients change what they own by themselves, and others see it all the same."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import random

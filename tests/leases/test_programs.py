@@ -1,7 +1,5 @@
 """Two programs of one client, or of two, at the same moment on one file."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

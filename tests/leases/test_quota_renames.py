@@ -1,7 +1,5 @@
 """Renames between quotas, in one operation and with a temporary quota."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Room in a quota that was taken from the masters for a program that is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

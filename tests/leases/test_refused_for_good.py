@@ -1,7 +1,5 @@
 """Changes that were answered here and that no master takes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

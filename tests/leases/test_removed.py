@@ -1,7 +1,5 @@
 """Nobody keeps leases, or rows, of what is removed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

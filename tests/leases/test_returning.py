@@ -1,7 +1,5 @@
 """Clients that were silent, and are back in the very moment in which their leases are ended."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Clients answer from leased rows, and never with old ones: on a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

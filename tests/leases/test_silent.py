@@ -1,7 +1,5 @@
 """Nobody waits for a silent client but for what it holds."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

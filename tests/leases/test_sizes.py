@@ -1,7 +1,5 @@
 """New sizes reach the clients that follow them, and cost nothing where there are none."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

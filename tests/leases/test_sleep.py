@@ -1,7 +1,5 @@
 """Machines that sleep, all at once: nobody has heard the clients, and they are not dead."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Who wants what several clients own gets it, though each of them takes a while to give it up."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 from pathlib import Path

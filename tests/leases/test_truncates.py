@@ -1,7 +1,5 @@
 """Who owns a file cuts it by itself; its replicas follow, and others see no difference."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Races of turns at contended inodes."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

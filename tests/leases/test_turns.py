@@ -1,7 +1,5 @@
 """Several clients that make names in one directory: each does much before it changes hands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a dead or failed writer has left unfinished reads the same ever after, for everybody."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Counts the messages about leases that the leader of a simulated cluster gets and sends."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import contextmanager
 

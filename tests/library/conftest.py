@@ -1,7 +1,5 @@
 """One real cluster with a web gateway. A test runs with each backend, in a directory of its own."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from dataclasses import dataclass

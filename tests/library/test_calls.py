@@ -1,7 +1,5 @@
 """Each call of the library does the same with the cluster and with a gateway."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """The file commands through a gateway, in the full installation and in the small one."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """`dfs://` with fsspec's own test suite, and with the programs that use fsspec."""
 
-from __future__ import annotations
-
 import pickle
 import posixpath
 

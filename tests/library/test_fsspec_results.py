@@ -1,7 +1,5 @@
 """No call of fsspec reports success for what it did not do, or removes what it was not asked to."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import gzip

@@ -1,7 +1,5 @@
 """The library in event loops, in worker processes, and when a program ends."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

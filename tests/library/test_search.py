@@ -1,7 +1,5 @@
 """Exact search in the library and as a command, with a real search process."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """The manual's TypeScript client, generated from the OpenAPI document of a real gateway."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

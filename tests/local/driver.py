@@ -1,7 +1,5 @@
 """Drives `dfs local` on one root through its command line, as a user does."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -6,8 +6,6 @@ own share of ports, and uses them in turn. Another run on this machine has the s
 latest choice is also claimed, by the name of an abstract socket.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

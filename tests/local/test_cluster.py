@@ -1,7 +1,5 @@
 """`dfs local` with real processes and a mount can be repeated, and ends only its own processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Processes can read the files that `dfs local up` writes, and users' changes to them stay."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

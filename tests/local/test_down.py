@@ -1,7 +1,5 @@
 """`dfs local down` gives a mount enough time to write its data."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

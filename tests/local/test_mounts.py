@@ -1,7 +1,5 @@
 """Checks of mount points do not hang if a mount does."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Processes are identified by more than their pid, and only the right ones are ended."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -4,8 +4,6 @@ Two commands are not run as written, since they install packages. `scripts/quick
 by its last step, which starts the cluster. `scripts/test` is left out.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

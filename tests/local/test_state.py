@@ -1,7 +1,5 @@
 """The stored state of `dfs local`, and the lock against two commands at a time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

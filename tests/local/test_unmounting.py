@@ -1,7 +1,5 @@
 """An unmount that fusermount3 refuses, as under AppArmor, is not blamed on running programs."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """`up` combines the user's options with the stored state, and refuses contradictions."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

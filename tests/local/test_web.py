@@ -1,7 +1,5 @@
 """`dfs local up --web` prints a login and a token that work, and the gateway has metrics."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

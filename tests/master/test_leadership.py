@@ -1,7 +1,5 @@
 """Where one leadership ends and the next begins: what requests are answered, and what is left."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path

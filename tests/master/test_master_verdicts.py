@@ -1,7 +1,5 @@
 """Which reports make a master suspect."""
 
-from __future__ import annotations
-
 from dfs.messages.master_health import MasterReport, ServiceTime
 from master.health.masters import PATIENCE_MAX_S, Rounds, accusations, flush_patience_s
 

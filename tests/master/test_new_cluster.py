@@ -1,7 +1,5 @@
 """A new cluster has its level before it answers anybody."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

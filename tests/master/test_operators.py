@@ -1,7 +1,5 @@
 """What the leader tells operators: of drains, and of servers that are away."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from master.state.recovery import RECOVERING_KEY, Recovering

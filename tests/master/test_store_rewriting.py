@@ -1,7 +1,5 @@
 """Rewriting a master's real store while it is written."""
 
-from __future__ import annotations
-
 import random
 
 import trio

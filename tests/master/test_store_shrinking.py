@@ -1,7 +1,5 @@
 """A master's state file does not stay at its peak."""
 
-from __future__ import annotations
-
 import pytest
 
 from master.store import Store

@@ -1,7 +1,5 @@
 """The state's level rises once all nodes know the next one; from then on older ones are refused."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A simulated cluster whose processes all show their metrics, and one client that does too."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Fixtures: both worlds for a test, and what the processes of a cluster tell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

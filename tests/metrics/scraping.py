@@ -1,7 +1,5 @@
 """Asking a node as Prometheus does, on either world's network, and reading the answer."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """What happens in a cluster shows in its metrics, and who cannot work says why."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """docs/dashboard.json is one that Grafana takes, made of metrics and labels that exist."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

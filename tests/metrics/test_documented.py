@@ -1,7 +1,5 @@
 """The manual lists exactly the metrics that exist, and the alerts use no others."""
 
-from __future__ import annotations
-
 import re
 
 from tests.house import ROOT

@@ -1,7 +1,5 @@
 """What one node shows: metrics as they are, health, and readiness with its reasons."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

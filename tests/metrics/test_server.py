@@ -1,7 +1,5 @@
 """The endpoint answers those who ask properly, and nobody can hold it up or fill it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager

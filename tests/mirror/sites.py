@@ -4,8 +4,6 @@
 It walks both trees from the root, and shares no code with the product's reading of marks.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

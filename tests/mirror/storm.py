@@ -4,8 +4,6 @@
 person takes at the source has to read the same at the mirror, and so does the end.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 import stat

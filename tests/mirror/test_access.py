@@ -1,7 +1,5 @@
 """What is closed or protected at the source is so at the mirror, too."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import product

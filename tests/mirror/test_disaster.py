@@ -1,7 +1,5 @@
 """Two real clusters, over a link with delay and loss, go through `docs/operate/backup.md`."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import math

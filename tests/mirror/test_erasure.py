@@ -1,7 +1,5 @@
 """Erasing packed data at a source and at its mirror."""
 
-from __future__ import annotations
-
 from dfs.client import classes, snapshots
 from dfs.messages.mirror import PauseMirror
 from tests.mirror.rules.common import mirrored

@@ -1,7 +1,5 @@
 """What `dfs status` at a source says about the other site."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.admin.health import mirror_health

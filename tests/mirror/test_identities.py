@@ -1,7 +1,5 @@
 """A file has the same identity at both sites, so its links and comments work at either."""
 
-from __future__ import annotations
-
 from dfs.client import snapshots, versions
 from dfs.files.identities import IdentityFinder
 from dfs.messages.common import ROOT

@@ -1,7 +1,5 @@
 """Operators' mistakes and a source that sends nonsense get one line, and change nothing."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """M12: a second site changes nothing about files, and fits on the same disks as the first."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

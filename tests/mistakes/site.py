@@ -1,7 +1,5 @@
 """A simulated cluster with an operator: configuration and key files, clones, and `dfs status`."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Clocks that were ahead destroy nothing, stop no schedule, and leave no wrong time behind."""
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 

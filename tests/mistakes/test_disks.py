@@ -1,7 +1,5 @@
 """Disks that are not mounted, are mounted late, are added, or are slow."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rows that need real processes, file systems or names, with the commands that mend them."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

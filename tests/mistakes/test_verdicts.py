@@ -4,8 +4,6 @@ Every row also tries to write. A cluster that takes no writes must not be called
 takes them must not be called unavailable. Where the row has a remedy, it must lead back to safe.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A state machine to carry operations out."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.master.state.machine_driver import Driver

@@ -11,8 +11,6 @@ Left out, because the kernel decides it above any file system: protected_regular
 O_EXCL of existing files), protected_hardlinks (links by others than the owner).
 """
 
-from __future__ import annotations
-
 import ctypes
 import dataclasses
 import errno

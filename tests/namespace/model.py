@@ -4,8 +4,6 @@ Independent of the state machine: link counts are counted by walking the tree, p
 searching it, emptiness by looking. Methods return an errno's name, or "" for success.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

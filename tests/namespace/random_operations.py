@@ -1,7 +1,5 @@
 """Operations of every kind, on few names and inodes, so that they meet each other."""
 
-from __future__ import annotations
-
 import random
 
 from dfs.layout import CHUNK_BYTES

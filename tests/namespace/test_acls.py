@@ -1,7 +1,5 @@
 """Access control lists and flags; `test_against_kernel` compares them with Linux at random."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.messages.common import ROOT, Credentials

@@ -4,8 +4,6 @@ Run where the kernel is the one whose rules were taken: ext4 on Linux 6.7 or new
 treat setgid of strangers and modes of symlinks differently), as root with all capabilities.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The namespace against a dictionary tree: results, errnos and the whole tree alike."""
 
-from __future__ import annotations
-
 import stat
 from typing import Any
 

@@ -1,7 +1,5 @@
 """SetAttributes and CommitWrite: modes, owners, times, sizes."""
 
-from __future__ import annotations
-
 import stat
 from typing import Any
 

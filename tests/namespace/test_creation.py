@@ -1,7 +1,5 @@
 """create, mknod, mkdir, symlink, link."""
 
-from __future__ import annotations
-
 import stat
 
 import pytest

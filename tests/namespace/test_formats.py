@@ -1,7 +1,5 @@
 """The judge of damage takes no sound file for damaged, and notices parts that are overwritten."""
 
-from __future__ import annotations
-
 import base64
 import bz2
 import gzip

@@ -1,7 +1,5 @@
 """Locks of ranges against a table that has an entry for each byte."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from hypothesis import given

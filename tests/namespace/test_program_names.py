@@ -1,7 +1,5 @@
 """The table of the names that programs give to their own files."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 

@@ -1,7 +1,5 @@
 """unlink, rmdir, and what becomes of what lost its last link."""
 
-from __future__ import annotations
-
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Done
 from dfs.messages.operations import (

@@ -1,7 +1,5 @@
 """renameat2."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import ROOT_INODE

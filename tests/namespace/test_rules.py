@@ -1,7 +1,5 @@
 """What holds of every operation: whoever runs the rules, master or client, counts on it."""
 
-from __future__ import annotations
-
 import random
 import stat
 import typing

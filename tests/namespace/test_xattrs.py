@@ -1,7 +1,5 @@
 """Extended attributes."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Does what docs/operate/install.md says: its blocks are typed into the shells of `machines`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.packaging.machines import Machine

@@ -4,8 +4,6 @@ A new mount namespace begins with a copy of all mounts. A copy would keep anothe
 alive after its `umount`, and that test would wait in vain for the end of its mount process.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Sets up key management on three machines with the package DEB: `machines.play(THIS, DEB)`."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -10,8 +10,6 @@ no block devices, read-only /sys and /proc/sys, and none of the capabilities in 
 makes machines runs in namespaces of its own, too (`play`), and all processes end with it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The commands of docs/operate/install.md: blocks marked `sh on all` or `sh on N`, in order."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Installs the package DEB on three machines, and tries its units: `machines.play(THIS, DEB)`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -3,8 +3,6 @@
 Machine 4 mounts one volume of that shard with a credential, so shard 0 knows nothing of its mount.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

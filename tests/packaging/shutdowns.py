@@ -4,8 +4,6 @@ The machines 1 to 3 are installed as docs/operate/install.md says, and 4 only mo
 fsync. A *saver* is a service that needs the mount, and writes its state some seconds into its stop.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import sys

@@ -1,7 +1,5 @@
 """The small installation, built and installed as a user does, syncs with a real gateway."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The files for containers, as far as they can be tried without an engine."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The wheel and the source distribution have the pages that messages name."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The commands, options and configuration in docs/operate/install.md are valid."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

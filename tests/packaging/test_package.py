@@ -1,7 +1,5 @@
 """The Debian package is built, installed, used and removed, in a copy of this machine's files."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

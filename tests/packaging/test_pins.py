@@ -1,7 +1,5 @@
 """packaging/constraints.txt fits pyproject.toml, and scripts/test runs with its versions."""
 
-from __future__ import annotations
-
 import os
 import tomllib
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """The build finds libraries where pkg-config says, and notices an extension that is missing."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """What happens in a year to a cluster on six machines, while programs write and verify."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

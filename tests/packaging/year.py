@@ -7,8 +7,6 @@ The machines 1 to 3 are installed as docs/operate/install.md says, 4 is a server
 tells the longest call that either has made meanwhile.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """The declarations of the commands, each with its probe."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

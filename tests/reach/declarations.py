@@ -4,8 +4,6 @@ A probe gets a `Tree`, makes the call on its top, and returns a function that sa
 has reached a part. The plain part shows whether it has looked below the top at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

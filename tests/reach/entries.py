@@ -4,8 +4,6 @@ Whatever might be one counts: an argument or segment unless its name is known to
 else, and a page, a form or a call whose fields are not described.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The declarations of the gateways' routes, each with its probe."""
 
-from __future__ import annotations
-
 import io
 import re
 import uuid

@@ -3,8 +3,6 @@
 Commands run in this process. The mount builds the trees, and shows what has become of them.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

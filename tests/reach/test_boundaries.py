@@ -1,7 +1,5 @@
 """A command or route covers all that its answer suggests, also behind a boundary below its path."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Every command and route that takes a path has a declaration, and the manual agrees with these."""
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -1,7 +1,5 @@
 """The REST client with proxies and a private authority. All servers are on loopback."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from contextlib import closing, contextmanager

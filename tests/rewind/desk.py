@@ -1,7 +1,5 @@
 """One user on a simulated cluster: changes by path, and rewinds as the command makes them."""
 
-from __future__ import annotations
-
 import stat
 
 from dfs.client.tree import Tree

@@ -1,7 +1,5 @@
 """The bad day on a real cluster: by every way in, with laptops, a database and the browser."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Undoing one person's changes keeps those of the colleagues."""
 
-from __future__ import annotations
-
 from dfs.admin import audit_settings
 from dfs.files.audit.records import path_text
 from dfs.files.identities import IdentityFinder

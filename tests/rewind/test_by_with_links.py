@@ -1,7 +1,5 @@
 """`--by` and hard links. The trail has a write under the first of a file's names, such as "0"."""
 
-from __future__ import annotations
-
 from dfs.files.rewind.nodes import Reason
 from dfs.messages.common import ROOT
 from tests.rewind.desk import ANN, BOB, Desk, skips

@@ -1,7 +1,5 @@
 """Rewinds meet the steps of real programs, shards, credentials and encrypted classes."""
 
-from __future__ import annotations
-
 from dfs.client import classes
 from dfs.files import from_snapshot
 from dfs.files.rewind.nodes import Reason

@@ -1,7 +1,5 @@
 """Old contents never become readable by somebody whom their old permissions kept out (R9)."""
 
-from __future__ import annotations
-
 import stat
 from itertools import chain, combinations, product
 from random import Random

@@ -1,7 +1,5 @@
 """Rewinds and activity through the REST interface, where they meet shares, locks and erasures."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec import inspect, msgpack

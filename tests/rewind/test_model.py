@@ -1,7 +1,5 @@
 """Random changes are rewound, by clients that are killed at random steps, and that is undone."""
 
-from __future__ import annotations
-
 import stat
 from random import Random
 

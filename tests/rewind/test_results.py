@@ -1,7 +1,5 @@
 """A rewind undoes each difference or names it (R10), and its preview warns of what else it does."""
 
-from __future__ import annotations
-
 import json
 
 from dfs.client import snapshots

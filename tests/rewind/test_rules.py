@@ -1,7 +1,5 @@
 """The rules of `dfs.files.rewind`, and the refusals. Each edit must make its case fail."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client import classes, snapshots

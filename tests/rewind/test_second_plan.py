@@ -1,7 +1,5 @@
 """What the trash loses during a rewind is planned again, and nothing else is."""
 
-from __future__ import annotations
-
 from dfs.files.rewind.nodes import Remainder
 from dfs.files.trees import Progress
 from dfs.messages.common import ROOT

@@ -1,7 +1,5 @@
 """The fixture that runs an RPC test in both worlds, and the compiled probe of lanes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.rpc.probe_build import build_probe

@@ -1,7 +1,5 @@
 """Where RPC is tested: a server and a client, in the real world or in the simulated one."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """The proof of the key, without any I/O: who gets through and who does not."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Connections that end in the middle of something."""
 
-from __future__ import annotations
-
 import math
 import socket
 

@@ -1,7 +1,5 @@
 """Lent buffers are used again, and never while a view of them is left."""
 
-from __future__ import annotations
-
 import gc
 
 from dfs.net.rpc.buffers import BufferPool

@@ -1,7 +1,5 @@
 """Calls between two good peers: order, deadlines, cancellation, push, bounds, failures."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable
 

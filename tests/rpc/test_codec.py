@@ -1,7 +1,5 @@
 """Messages to bytes and back, and what decoding does with bytes that are none."""
 
-from __future__ import annotations
-
 import enum
 import importlib
 import math

@@ -1,7 +1,5 @@
 """Encrypted connections: who gets one, what is refused on the way, and peers that cannot."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import struct

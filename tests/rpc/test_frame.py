@@ -1,7 +1,5 @@
 """The fixed part of a frame, and taking frames out of a stream that is cut anywhere."""
 
-from __future__ import annotations
-
 import struct
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """A caller that receives its answer itself leaves everything else to the connection's reader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

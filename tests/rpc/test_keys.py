@@ -1,7 +1,5 @@
 """Connections while the cluster's key is replaced step by step."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """When a peer is asked whether it is there, and when it is given up."""
 
-from __future__ import annotations
-
 from dfs.net.rpc.liveness import Liveness, Verdict
 
 ASK, FINE, GONE = Verdict.ASK, Verdict.FINE, Verdict.GONE

@@ -1,7 +1,5 @@
 """Looking who serves at an address, and the room that there always is for masters."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """What a connection counts: every call and every request once, whatever becomes of it."""
 
-from __future__ import annotations
-
 import trio
 
 from dfs.errors import Code, Failure

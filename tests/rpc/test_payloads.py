@@ -1,7 +1,5 @@
 """Payloads: large ones both ways, into given buffers, whole under concurrency and cancellation."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from functools import lru_cache, partial

@@ -1,7 +1,5 @@
 """Sharing connections by address."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

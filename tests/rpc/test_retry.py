@@ -1,7 +1,5 @@
 """How long to wait before trying again, and when to give up."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Code, Failure

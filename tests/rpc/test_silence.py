@@ -1,7 +1,5 @@
 """How long calls that name a `silence_s` are waited for (`dfs.net.rpc.calls` has the rule)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What strangers, broken peers and attackers can bring about: the end of their own connection."""
 
-from __future__ import annotations
-
 import struct
 import tracemalloc
 

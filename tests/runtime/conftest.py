@@ -1,7 +1,5 @@
 """The fixture that runs a test in both worlds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Run as a program it prints the trace hash of the run of the seed given: the dete
 compares processes with different hash seeds.
 """
 
-from __future__ import annotations
-
 import sys
 
 import trio

@@ -1,7 +1,5 @@
 """Names with several addresses, over real sockets of this machine's loopback."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

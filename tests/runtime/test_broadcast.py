@@ -1,7 +1,5 @@
 """Whoever waits is woken by the next news, and not by the last."""
 
-from __future__ import annotations
-
 import trio
 import trio.testing
 

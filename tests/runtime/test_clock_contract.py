@@ -1,7 +1,5 @@
 """What both clocks promise, and both ways of running blocking work."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

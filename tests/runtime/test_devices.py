@@ -1,7 +1,5 @@
 """Which storage a directory is on, and how busy its devices are."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

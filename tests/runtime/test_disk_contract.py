@@ -1,7 +1,5 @@
 """What both disks promise."""
 
-from __future__ import annotations
-
 import errno
 
 import hypothesis

@@ -1,7 +1,5 @@
 """Encrypted disks are found in /sys; here on made-up trees, laid out as the kernel does."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What both key-value stores promise."""
 
-from __future__ import annotations
-
 import errno
 import functools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """dfs works on a Python that was built without newer system calls, and on Linux 5.10."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

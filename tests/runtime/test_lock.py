@@ -1,7 +1,5 @@
 """The lock hands on in order, also past those who have given up."""
 
-from __future__ import annotations
-
 import trio
 import trio.testing
 

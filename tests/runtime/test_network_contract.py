@@ -1,7 +1,5 @@
 """What both networks promise."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

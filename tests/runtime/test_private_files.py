@@ -1,7 +1,5 @@
 """The directory of a disk cache is private, and no other directory is made so."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What only the real world has: descriptors, permissions, threads, LMDB's file."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

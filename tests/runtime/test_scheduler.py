@@ -2,8 +2,6 @@
 
 # ruff: noqa: ASYNC100 -- a wait in place is no checkpoint, but has to notice these scopes
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

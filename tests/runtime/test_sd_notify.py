@@ -1,7 +1,5 @@
 """What systemd is told, by real processes through a real socket."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

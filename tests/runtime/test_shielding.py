@@ -1,7 +1,5 @@
 """Work that goes on although its caller is cancelled."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

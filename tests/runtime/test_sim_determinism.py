@@ -1,7 +1,5 @@
 """The same seed gives the same run, whatever the process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What a simulated disk loses with its power, and its faults."""
 
-from __future__ import annotations
-
 import errno
 
 import hypothesis

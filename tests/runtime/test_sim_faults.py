@@ -1,7 +1,5 @@
 """What can befall nodes of the simulated world: pauses, crashes between steps, silence, clocks."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Links that swallow what they carry, and links that carry little."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

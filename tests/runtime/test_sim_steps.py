@@ -1,7 +1,5 @@
 """Nodes that die at some await, or at some operation on their disk; what pauses must not break."""
 
-from __future__ import annotations
-
 import trio
 
 from dfs.runtime import Disk, Env

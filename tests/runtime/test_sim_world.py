@@ -1,7 +1,5 @@
 """Nodes, crashes and the network's faults in the simulated world."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Both TLS streams keep the contract of a stream, however the bytes are cut."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Seeded fuzzing of both TLS streams on real sockets, and the thread of the compiled one."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The log in front of a key-value file loses nothing, wherever the power goes."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Callable

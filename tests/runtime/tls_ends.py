@@ -1,7 +1,5 @@
 """Both ends of a TLS connection, each in Python or compiled."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import trio

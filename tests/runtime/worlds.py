@@ -1,19 +1,14 @@
 """Both worlds behind one face, for the tests that hold for either."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import trio
 
 from dfs.runtime import Disk, Env
 from dfs.runtime.real import RealEnv
 from tests.simulation.world import World
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)

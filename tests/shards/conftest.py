@@ -1,7 +1,5 @@
 """A cluster of real processes for each test that asks for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

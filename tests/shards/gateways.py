@@ -1,7 +1,5 @@
 """The real gateways on the three simulated shards of a `Rig`."""
 
-from __future__ import annotations
-
 import re
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Helpers for the tests of moves: all that a tree has, and work in the middle of a move."""
 
-from __future__ import annotations
-
 import stat
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A cluster of real processes with several shards, driven as a user does."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

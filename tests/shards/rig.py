@@ -1,7 +1,5 @@
 """Three simulated shards with a volume each, for cases that name the rules that they need."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """A move that copies leaves no open past behind: that follows the copy, or is only its owner's."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import product
 

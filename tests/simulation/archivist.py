@@ -10,8 +10,6 @@ plan has a dump, the cluster is founded anew from it before that, and the archiv
 have not changed since must be there (`recover`).
 """
 
-from __future__ import annotations
-
 import random
 import stat
 from collections.abc import Awaitable, Callable

@@ -11,8 +11,6 @@ only what is on their disks.
 Dead nodes are started again after some time, whatever ended them (`supervise`).
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import deque

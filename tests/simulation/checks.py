@@ -5,8 +5,6 @@ deleted. The masters' states are equal and consistent. fsck finds nothing. No se
 open.
 """
 
-from __future__ import annotations
-
 import errno
 from itertools import islice
 

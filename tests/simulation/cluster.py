@@ -1,7 +1,5 @@
 """A whole cluster in one process: real masters, chunkservers and clients in the simulated world."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace

@@ -10,8 +10,6 @@ returned. The masters count how many of them they have applied. Changes of one s
 in order, so everything up to a mark is committed as soon as the counts reach it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -4,8 +4,6 @@ Shard 0 has its workloads, faults and monitors as ever. The monitors do not see 
 whose names begin with `s-` or `sN-`. `workloads.crossing` has their work and its rules.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds histories by hand, for the tests of the checkers."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -4,8 +4,6 @@ An operation without an end may have taken effect, may do so later, or never: it
 does not know the outcome. The checkers (`linearize`, `registers`, ...) use only this history.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The steps are "write" (a new body or piece is being written), "verify" (its read
 "commit". A job is over in milliseconds, so few faults would hit one by chance.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

@@ -18,27 +18,22 @@ The effort is limited. A history that needs more is undecided, and the caller ha
 cases.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from tests.simulation.history import Op
 
-State = TypeVar("State", bound=Hashable)
-
 # Returns the possible states after an operation with its answer, or none if the answer is
 # impossible. An open operation may have any answer.
-Step = Callable[[State, Op], Iterable[State]]
+type Step[State] = Callable[[State, Op], Iterable[State]]
 EFFORT_MAX = 300_000  # configurations; each takes some microseconds
 SHOWN_MAX = 12
-Configuration = tuple[State, frozenset[int]]
+type Configuration[State] = tuple[State, frozenset[int]]
 
 
 @dataclass(frozen=True)
-class Verdict(Generic[State]):
+class Verdict[State: Hashable]:
     """The result. `stuck`: the first operation that no order explains, or None.
 
     `settled`: the operations that had ended before, in that order. `concurrent`: the operations
@@ -67,7 +62,7 @@ class Verdict(Generic[State]):
         return [*sorted([*before, *others], key=lambda op: op.number), stuck]
 
 
-def check(
+def check[State: Hashable](
     ops: Sequence[Op], initial: State, step: Step[State], *, effort_max: int = EFFORT_MAX
 ) -> Verdict[State]:
     """Whether the operations are linearizable from the initial state."""
@@ -108,7 +103,7 @@ def _events(ops: Sequence[Op]) -> Iterator[tuple[bool, Op]]:
         yield kind == 1, op
 
 
-class _Found(Generic[State]):
+class _Found[State: Hashable]:
     """Configurations, without those that one found before can replace (see the module).
 
     Sets in the order of discovery: dictionaries, so that no run depends on hashing.
@@ -132,7 +127,7 @@ class _Found(Generic[State]):
         return [(state, done | s) for (state, done), spent in self._spent.items() for s in spent]
 
 
-class _Search(Generic[State]):
+class _Search[State: Hashable]:
     """All configurations that explain the history so far."""
 
     def __init__(

@@ -5,8 +5,6 @@ advance. Each operation returns the errno that the file system must return. If t
 carries out the operation.
 """
 
-from __future__ import annotations
-
 import errno
 from dataclasses import dataclass, field
 

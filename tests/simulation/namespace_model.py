@@ -17,8 +17,6 @@ the errno of an operation that was lost with its session: it has taken effect be
 never will. It may have an answer all the same, of which only the inode numbers are used.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ clients, less time) and runs that. A strike is a planned fault. Each has its own
 that removing one does not change the others.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

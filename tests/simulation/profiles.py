@@ -5,8 +5,6 @@ only a few random kinds of faults, and random settings. Runs with many faults of
 more states than runs with a few faults of every kind.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass, replace

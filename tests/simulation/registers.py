@@ -9,8 +9,6 @@ open write may take effect at any time after its begin, or never. So it does not
 anything.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass

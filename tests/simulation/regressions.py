@@ -7,8 +7,6 @@ situation that caused the bug. Whole plans are stored, because a seed gives anot
 are new kinds of faults.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from tests.simulation.plan import BASE_KNOBS, Plan, Strike

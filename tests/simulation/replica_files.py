@@ -1,7 +1,5 @@
 """Reads the data of a replica's file on a simulated disk, and decrypts it by its format."""
 
-from __future__ import annotations
-
 import hmac
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ A good run has one line. A failed one has seed, rule, operations and timeline.
 The text depends only on the seed, so two runs print the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.simulation.history import Op

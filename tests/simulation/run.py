@@ -7,8 +7,6 @@ faults are ended; all chunks must get all their replicas back within a limit of 
 or `further_shards`. Nothing here depends on the wall clock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal

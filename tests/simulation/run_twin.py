@@ -1,7 +1,5 @@
 """The twin of `fuse/_runs.c` in Python, and the kernel's side of a run, on any clock."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterable

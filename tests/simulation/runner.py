@@ -4,8 +4,6 @@ A worker process runs one seed after another. No run may influence the next one;
 checks this. Results are plain data, so that they can be sent between processes.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import multiprocessing

@@ -6,8 +6,6 @@ and of the received snapshots have to be equal, and a verification must find not
 mirroring ends, so that the other checks find no marks.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path

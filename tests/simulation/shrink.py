@@ -4,8 +4,6 @@ The search is greedy and limits the number of runs. The smaller run must break t
 may do so at another place.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 

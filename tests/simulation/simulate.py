@@ -5,8 +5,6 @@ to standard error. Exit codes: 0 all held, 1 a property was violated or a kind o
 in many seeds (with --mutant: it was not found), 2 bad arguments.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import logging

@@ -1,7 +1,5 @@
 """The objects that all parts of a run share: cluster, plan, history, coverage and violations."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -5,9 +5,6 @@ process. A later wrapper wraps the earlier ones. Mutants are installed first, so
 effects.
 """
 
-from __future__ import annotations
-import __future__
-
 import inspect
 import textwrap
 from collections.abc import Callable
@@ -75,7 +72,7 @@ class Taps:
         source = inspect.getsource(function)
         assert source.count(old) == 1, f"{function.__qualname__} has changed"
         edited, found = textwrap.dedent(source.replace(old, new)), {}
-        flags, before = __future__.annotations.compiler_flag, function.__code__
-        exec(compile(edited, before.co_filename, "exec", flags), function.__globals__, found)
+        before = function.__code__
+        exec(compile(edited, before.co_filename, "exec"), function.__globals__, found)
         function.__code__ = found[function.__name__].__code__
         self._undo.append(lambda: setattr(function, "__code__", before))

@@ -3,8 +3,6 @@
 Another disk replaces them at once.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

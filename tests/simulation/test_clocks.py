@@ -1,7 +1,5 @@
 """Changes of the wall clock do not prevent or delay timed work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Damage to the newest end that a replica was told costs no synced append."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a program has synced is in the file, though only chunkservers knew the file's end."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A seed always gives the same run, whatever ran before and whatever Python's hash seed is."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The disk cache never shows other bytes than the servers would, and its faults are misses."""
 
-from __future__ import annotations
-
 import errno
 import functools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The effects of a failed disk on the replicas of a whole cluster."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The dumps of running masters are consistent and verified, whether regular or requested."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """How fast and where repair works, what status estimates, and the mutants of these rules."""
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -1,7 +1,5 @@
 """Errors other than EIO on the disks of whole servers."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A disk fails while nobody writes to its replicas. There are no spare servers."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from pathlib import Path

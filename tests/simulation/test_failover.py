@@ -1,7 +1,5 @@
 """When servers fall silent, the other nodes wait for them only once."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

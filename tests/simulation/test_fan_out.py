@@ -1,7 +1,5 @@
 """Small synced writes go to all replicas at once, and leave them equal whatever fails."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 The profile `feed` does the same under faults (`tests.simulation.workloads.feed`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The first write to a frozen chunk or a borrowed block takes few requests, and loses nothing."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import itertools

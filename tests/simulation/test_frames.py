@@ -1,7 +1,5 @@
 """Frames in the packs of a simulated cluster, small reads by digests (P15), and their mutants."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

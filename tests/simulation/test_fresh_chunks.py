@@ -1,7 +1,5 @@
 """Chunks that have no replicas yet, while their sets change and their writer has an old one."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """`dfs fsck` finds planted problems on a whole cluster, and reports none on a healthy one."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from collections.abc import Awaitable, Callable

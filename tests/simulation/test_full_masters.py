@@ -1,7 +1,5 @@
 """Names and attributes cannot fill the masters' disks: new ones are refused at a limit."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

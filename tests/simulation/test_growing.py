@@ -1,7 +1,5 @@
 """If a dead client wrote beyond a file's end without a commit, that data never becomes visible."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Chunkservers that run but cannot be reached count as dead until they can be reached again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

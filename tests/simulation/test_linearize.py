@@ -1,7 +1,5 @@
 """`linearize` accepts and refuses the right histories, and agrees with a search of all orders."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from itertools import combinations, permutations

@@ -4,8 +4,6 @@ A lost server need not look dead. It may take requests and never answer them, as
 hangs, while its heartbeats go on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Many clients of one cluster: each makes progress, and the leader's memory is bounded."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

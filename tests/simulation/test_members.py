@@ -1,7 +1,5 @@
 """All masters can be replaced while clients and chunkservers run with old configurations."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each monitor reports violations of its rule, observes something, and accepts sound runs."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable

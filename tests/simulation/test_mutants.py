@@ -3,8 +3,6 @@
 `scripts/test --long` runs them. The usual run checks that they fit the source.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conftest import EVEN_BUGS, ExpectedLogs

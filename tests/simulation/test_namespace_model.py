@@ -1,7 +1,5 @@
 """The model of the namespace accepts possible answers and refuses impossible ones."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

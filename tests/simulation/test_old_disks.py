@@ -1,7 +1,5 @@
 """If an old copy of a chunkserver's disk is put back, nobody reads from it until it is repaired."""
 
-from __future__ import annotations
-
 import copy
 import errno
 from dataclasses import dataclass, field, replace

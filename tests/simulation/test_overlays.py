@@ -1,7 +1,5 @@
 """A write to a frozen or shared chunk copies only what it must, and no reader can tell."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Rules of packs that need an order of events which seeds rarely reach, and their mutants."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

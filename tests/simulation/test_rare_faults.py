@@ -1,7 +1,5 @@
 """Scenarios for rules whose mutants fewer than one in ten seeds would find."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

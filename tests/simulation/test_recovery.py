@@ -1,7 +1,5 @@
 """A cluster without masters is founded anew from one of them or a dump; files stay readable."""
 
-from __future__ import annotations
-
 import copy
 import errno
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`registers` accepts and refuses the right reads of a block."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

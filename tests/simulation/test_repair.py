@@ -1,7 +1,5 @@
 """Repair on whole clusters: real masters, chunkservers and clients, on the virtual clock."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Every run ends, even if the simulated processes do not."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.run import Endless, bounded

@@ -3,8 +3,6 @@
 A failure shows its seed. `scripts/simulate --profile P --seed S --seconds 12` shrinks it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

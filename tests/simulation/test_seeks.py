@@ -1,7 +1,5 @@
 """What saves seeks loses nothing: the index of headers, parallel starts, and group commits."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections import Counter

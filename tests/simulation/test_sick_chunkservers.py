@@ -1,7 +1,5 @@
 """Slow, hung and unsteady chunkservers are named, avoided and taken back. Busy ones are not."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import math

@@ -1,7 +1,5 @@
 """A slow, hung or unsteady master does not lead, is named, and is taken back. Busy ones stay."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads go to the nearest good replica. Neither a sick replica nor a sick cache holds a reader."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """With every fsync slowed to 20 ms there are no elections, and reads and heartbeats stay fast."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

@@ -1,7 +1,5 @@
 """Snapshots and the present stay whole when faults meet a snapshot at a bad moment."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Dumps, recovery and `dfs fsck` on a cluster with snapshots."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

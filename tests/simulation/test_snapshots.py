@@ -1,7 +1,5 @@
 """A snapshot has what clients had written, and keeps it whatever they write later."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import snapshots

@@ -1,7 +1,5 @@
 """The leader's status for operators while servers leave and return."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Races that random runs rarely reach. Each test creates one of them."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Size, mode and times that fsync has acknowledged survive the crash of the client."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path

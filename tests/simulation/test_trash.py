@@ -1,7 +1,5 @@
 """Trees that clients remove come back from the trash, whichever client asks."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """The trash gives way when room is short or it is too large, and by no more than is needed."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Unreadable rows never end so many masters that the cluster stops."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from pathlib import Path

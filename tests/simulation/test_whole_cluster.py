@@ -1,7 +1,5 @@
 """A whole cluster on the virtual clock keeps all acknowledged data, whichever nodes die."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -15,8 +15,6 @@ One that has storage classes also stores a pack, an account and a feed, and has 
 One that has an audit trail also stores that, a link and a comment.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Data that another version of dfs has stored: it is read as it was written, or left alone."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

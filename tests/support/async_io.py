@@ -1,7 +1,5 @@
 """Reads and writes with io_submit(2) and io_uring, one at a time. Errors are raised as OSError."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Turning the audit trail on, and reading it."""
 
-from __future__ import annotations
-
 from dfs.client import Client
 from dfs.files.audit import reading
 from dfs.files.audit.records import Record

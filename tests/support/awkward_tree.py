@@ -1,7 +1,5 @@
 """A tree that has one of everything that a copy could lose."""
 
-from __future__ import annotations
-
 from dfs.client import classes
 from dfs.files.user_files import Files
 from dfs.gateway.search.tags import IGNORE

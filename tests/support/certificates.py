@@ -1,7 +1,5 @@
 """TLS certificates for gateways under test."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

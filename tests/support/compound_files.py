@@ -1,7 +1,5 @@
 """Writes small compound documents (MS-CFB), the container of Outlook's messages."""
 
-from __future__ import annotations
-
 import struct
 
 SECTOR_BYTES = 4096

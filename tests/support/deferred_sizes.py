@@ -1,7 +1,5 @@
 """Scenarios with a file that is appended to and synced while its size is deferred."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Documents as LibreOffice writes them, and hostile ones."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import subprocess

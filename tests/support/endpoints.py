@@ -1,7 +1,5 @@
 """Ports and HTTP endpoints of real processes on this machine."""
 
-from __future__ import annotations
-
 import socket
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """Errnos for sweeps, by what each should mean for a disk. Independent of the code's own table."""
 
-from __future__ import annotations
-
 import errno
 
 

@@ -1,7 +1,5 @@
 """Repair scenarios with real masters and fake chunkservers, on the virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -14,8 +14,6 @@ A request is one packet of JSON with three descriptors, and its answer is the pi
 when its socket is closed.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

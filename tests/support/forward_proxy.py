@@ -1,7 +1,5 @@
 """A forward proxy on the loopback address. It passes requests on to loopback ports only."""
 
-from __future__ import annotations
-
 import select
 import socket
 import socketserver

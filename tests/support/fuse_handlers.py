@@ -1,7 +1,5 @@
 """Calling the FUSE handlers without a kernel, on a file system in memory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

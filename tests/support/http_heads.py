@@ -1,7 +1,5 @@
 """Raw HTTP request heads, for tests of the memory budget."""
 
-from __future__ import annotations
-
 MIB = 1 << 20
 
 

@@ -1,7 +1,5 @@
 """A client process that holds a file open on a real cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Sample images for tests of previews."""
 
-from __future__ import annotations
-
 import io
 from colorsys import hls_to_rgb
 from math import sin

@@ -1,7 +1,5 @@
 """A fake of the kernel's cache, for tests of invalidation on the virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import cast
 

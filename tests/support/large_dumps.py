@@ -1,7 +1,5 @@
 """Rows for large metadata dumps, and the peak memory of processing them."""
 
-from __future__ import annotations
-
 import stat
 import tracemalloc
 from collections.abc import Callable

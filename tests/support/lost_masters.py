@@ -1,7 +1,5 @@
 """Losing the masters of a local cluster, and ending its recovery."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

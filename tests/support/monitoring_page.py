@@ -1,7 +1,5 @@
 """The manual's page on monitoring, which tests compare with the product."""
 
-from __future__ import annotations
-
 from tests.house import ROOT
 
 METRICS = (ROOT / "docs/reference/metrics.md").read_text()

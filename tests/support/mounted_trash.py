@@ -1,7 +1,5 @@
 """The trash of a real cluster: running its commands, and comparing restored trees."""
 
-from __future__ import annotations
-
 import os
 import stat
 import time

@@ -1,7 +1,5 @@
 """An OpenID provider on loopback that can be told to lie, and logins through it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The pinned dependencies, and whether this machine can build the Debian package."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

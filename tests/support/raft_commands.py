@@ -1,7 +1,5 @@
 """Commands to submit to a simulated Raft cluster."""
 
-from __future__ import annotations
-
 from tests.master.raft.cluster import Cluster
 from tests.master.raft.ledger import Add
 

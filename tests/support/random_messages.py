@@ -3,8 +3,6 @@
 Inodes, handles and sessions come from pools. Other values are small, or at one of their bounds.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 from functools import cache

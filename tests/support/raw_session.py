@@ -1,7 +1,5 @@
 """A session with a credential that sends whatever a test says, on a simulated cluster."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from contextlib import suppress

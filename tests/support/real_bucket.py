@@ -4,8 +4,6 @@ Import the fixture `minio`, or use `running` for a server with TLS or other sett
 program the test is skipped. The server gets none of our environment, and contacts nobody.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """RPC handlers that block until the test releases them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """What the directories of a bucket allow on a mount."""
 
-from __future__ import annotations
-
 from dfs.messages.common import Attributes, Credentials
 from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may
 from tests.gateway.s3.inside import USERS, Inside

@@ -1,7 +1,5 @@
 """Limited and temporary keys at a gateway in this process. botocore signs the requests to STS."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What S3 tests send: object data, encryption parameters, POST forms and parts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.gateway.s3.inside import Headers

@@ -1,7 +1,5 @@
 """Signed S3 requests and their responses, as raw bytes on a connection."""
 
-from __future__ import annotations
-
 from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed

@@ -1,7 +1,5 @@
 """How programs save `a.txt`: the names that its new and its old version have meanwhile."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 DOCUMENT = "a.txt"

@@ -1,7 +1,5 @@
 """Running a scenario on a fresh simulated cluster, with whole files and its status."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path

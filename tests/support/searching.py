@@ -1,7 +1,5 @@
 """A simulated site with a search process."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from urllib.parse import urlencode

@@ -3,8 +3,6 @@
 The patches work as decorators of tests, and as context managers.
 """
 
-from __future__ import annotations
-
 from functools import partialmethod
 from unittest.mock import patch
 

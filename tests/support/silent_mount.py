@@ -1,7 +1,5 @@
 """A mount in the test's own process, whose cluster stops answering on demand."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path

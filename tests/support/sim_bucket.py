@@ -10,8 +10,6 @@ It checks signatures and checksums, but not the time of a signature. The world m
 (`crash`, `isolate`, `silence`); the objects outlast `crash` and `restart`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections import deque

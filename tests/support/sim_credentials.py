@@ -1,7 +1,5 @@
 """Volumes, credentials and limited clients on a simulated cluster."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from pathlib import Path

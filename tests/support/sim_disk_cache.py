@@ -1,7 +1,5 @@
 """Clients with a disk cache on a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The dumps on the disk of a simulated leader, and the space there."""
 
-from __future__ import annotations
-
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, write_file
 

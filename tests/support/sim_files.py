@@ -1,7 +1,5 @@
 """Single file operations through the client of a simulated cluster."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client import Client, OpenFile

@@ -1,7 +1,5 @@
 """Controlling and inspecting the leases of a simulated cluster's clients."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

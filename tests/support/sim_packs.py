@@ -1,7 +1,5 @@
 """Packs on a whole simulated cluster: classes, packing now, and what is on the disks."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

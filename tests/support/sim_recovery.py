@@ -1,7 +1,5 @@
 """Dumping a simulated cluster, losing its masters, and recovering it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

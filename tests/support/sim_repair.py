@@ -1,7 +1,5 @@
 """Repair scenarios on a whole simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Replicas of a simulated cluster: finding, overwriting, losing and repairing them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from chunkserver.disk.store import Store

@@ -1,7 +1,5 @@
 """A simulated cluster of several shards."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Taking and scheduling snapshots on a simulated cluster."""
 
-from __future__ import annotations
-
 from dfs.client import Client, snapshots
 from dfs.client import snapshots as managing
 from dfs.messages.snapshots import Schedule, SetSchedule, Snapshot

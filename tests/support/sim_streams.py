@@ -1,7 +1,5 @@
 """Streams between nodes of the simulated world."""
 
-from __future__ import annotations
-
 from dfs.runtime import Stream
 from dfs.runtime.network import recv_exactly
 from tests.simulation.world import World

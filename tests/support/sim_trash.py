@@ -1,7 +1,5 @@
 """Users and waiting, for tests of the trash on a simulated cluster."""
 
-from __future__ import annotations
-
 from dfs.client import Client
 from dfs.messages.common import Credentials
 from tests.simulation.cluster import SimCluster

@@ -1,7 +1,5 @@
 """Simulated clusters with a single chunkserver, which cost half as much as those with three."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The contents of a cluster's data directories, for comparison."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -1,7 +1,5 @@
 """Hypothesis strategies for the fields of commands, with their edge cases."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 NUMBERS = st.one_of(

@@ -1,7 +1,5 @@
 """System calls on real mounts: making them, also as another user, and comparing their results."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import stat

@@ -1,7 +1,5 @@
 """Files, folders, ACLs and quotas in tests of the web gateway."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from dfs.messages.common import ROOT

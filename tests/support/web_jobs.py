@@ -1,7 +1,5 @@
 """Starting jobs of the web gateway, and waiting for their end."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 from uuid import UUID

@@ -1,7 +1,5 @@
 """Passwords, and a client that logs in to the web gateway and keeps its cookie."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 import argon2

@@ -1,7 +1,5 @@
 """Reading back names, contents and statuses through the REST API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.layout import CONTENTS_MAX_BYTES

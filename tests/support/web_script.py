@@ -1,7 +1,5 @@
 """A REST client for a web gateway that runs as a real process."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from dataclasses import dataclass

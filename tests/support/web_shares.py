@@ -1,7 +1,5 @@
 """Creating shares through the REST API, and seeing how requests are answered and logged."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Starting uploads through the REST API, and request bodies that stall."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

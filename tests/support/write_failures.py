@@ -1,7 +1,5 @@
 """Chunkservers that run out of space on demand, and whether a client reports the failure."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The data of f1cdf44, read once."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.upgrade.worlds import Files, old_files

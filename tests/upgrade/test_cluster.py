@@ -1,7 +1,5 @@
 """A cluster of f1cdf44 with three masters, of which the last one lacks all files, is converted."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Conversions that end at any step, by a signal or by a power loss: each goes on, or goes back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """When data is converted, when it can go back, and what becomes of rare rows and headers."""
 
-from __future__ import annotations
-
 import copy
 import errno
 import struct

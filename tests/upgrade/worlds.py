@@ -1,7 +1,5 @@
 """A simulated machine with the data of f1cdf44, and what is on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

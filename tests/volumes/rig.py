@@ -1,7 +1,5 @@
 """Two volumes on a simulated cluster, and cases that name the rules without which they fail."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack

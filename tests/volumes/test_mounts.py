@@ -1,7 +1,5 @@
 """Real mounts with a volume's credential. `DFS_PJDFSTEST` is the directory of a built pjdfstest."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Credentials that come and go, as with the volumes of Kubernetes, leave nothing at the leader."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

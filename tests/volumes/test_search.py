@@ -1,7 +1,5 @@
 """The library's exact search for a client that has only a volume's credential."""
 
-from __future__ import annotations
-
 from dfs.client.tree import Tree
 from dfs.library.access import Access
 from dfs.library.cluster import ClusterBackend

@@ -1,7 +1,5 @@
 """A whole cluster of real processes with a real mount, as `dfs local` makes it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The earlier release is a copy of its commit, from the history of this repository
 interpreter and the libraries of this one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A local cluster for tests of packs: it deletes and repairs soon, and its files are known."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """S3 keys of the releases before accounts follow the accounts of this one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 The test that follows the method of fsx reads far more than it writes, so that more reads are hits.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A cluster of real processes that encrypts everything, and gets another key while it works."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

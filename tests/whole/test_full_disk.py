@@ -1,7 +1,5 @@
 """Full chunkserver disks: ENOSPC to the writer, nothing lost, and recovery after space is freed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

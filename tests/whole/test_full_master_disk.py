@@ -1,7 +1,5 @@
 """A master whose disk fills up takes no more names; or it ends, and has what it acknowledged."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

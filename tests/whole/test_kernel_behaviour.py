@@ -1,7 +1,5 @@
 """The mount's own tests, which run on a file system in memory, once more on a real cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Real masters that are gone for ever: the cluster goes on from one of them, or from a dump."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

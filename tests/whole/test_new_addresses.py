@@ -3,8 +3,6 @@
 The networks are parts of 127.0.0.0/8.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

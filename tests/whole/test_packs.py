@@ -1,7 +1,5 @@
 """Packs on real processes: dead servers, kills at each step of a job, programs, and upgrades."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

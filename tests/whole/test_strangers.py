@@ -1,7 +1,5 @@
 """Strangers at every port of a running cluster: refused, one line each, nothing else disturbed."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

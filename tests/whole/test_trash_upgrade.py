@@ -1,7 +1,5 @@
 """The trash of release 0.3.0 opens in this one."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tokens and links of 0.3.0 work in this release."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """A program that writes and verifies through a mount while things happen to its cluster."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading
@@ -10,15 +8,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import ParamSpec, TypeVar
 
 FILES = 16
 LOG = "log"
 LOG_ROUNDS = 50  # for as many the log stays open
 PAUSE_S = 0.05  # between rounds, which leaves processor time for what happens meanwhile
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 def content(number: int) -> bytes:
@@ -32,7 +26,7 @@ class Calls:
     def __init__(self) -> None:
         self.longest_s, self.name = 0.0, ""
 
-    def __call__(self, call: Callable[P, T], *given: P.args, **named: P.kwargs) -> T:
+    def __call__[**P, T](self, call: Callable[P, T], *given: P.args, **named: P.kwargs) -> T:
         began = time.monotonic()
         try:
             return call(*given, **named)

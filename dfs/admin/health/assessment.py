@@ -23,8 +23,6 @@ This module judges chunks and chunkservers; `master_health`, `pack_health`, `mir
 `kms_health`, `service_health` and `setup_health` judge the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from dfs.admin import chunkservers

@@ -1,7 +1,5 @@
 """The states of a cluster, and the findings that lead to them. `health` describes both."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ One cause gets one finding, however many processes and keys it concerns. `pack_h
 classes cannot be read as a result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 These functions use only the masters' answers. `health` puts the findings together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from dfs.admin.formatting import counted, duration, human_bytes

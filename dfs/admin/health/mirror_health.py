@@ -1,7 +1,5 @@
 """Judges a second site, for `dfs.admin.health.assessment` and `dfs mirror status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dfs.admin.formatting import counted, duration

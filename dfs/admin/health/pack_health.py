@@ -3,8 +3,6 @@
 A coded pack gets the codes of a chunk that is in as much danger, so monitors need no new ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dfs.admin.formatting import counted

@@ -1,6 +1,4 @@
-"""Judges the audit trail, the search processes, erasures and alerts, for `dfs.admin.health.assessment`."""
-
-from __future__ import annotations
+"""Judges the audit trail, the search processes, erasures and alerts."""
 
 from collections.abc import Iterator
 

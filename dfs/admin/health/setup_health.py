@@ -3,8 +3,6 @@
 Masters report their `Setup` themselves, and the leader reports those of the live chunkservers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

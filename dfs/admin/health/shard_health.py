@@ -4,8 +4,6 @@ Beside each shard's own findings (`dfs.admin.health.assessment`) there are those
 shards fit together. A cluster of one shard is asked and judged as if shards did not exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """`dfs crypt`: the commands for end-to-end encrypted folders (`dfs.remote.crypt`)."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.cli.crypt import mounting, stored_path, unlocked, unlocking

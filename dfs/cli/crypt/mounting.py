@@ -4,8 +4,6 @@ gocryptfs gets the key and all options from here, so it never reads `gocryptfs.c
 edit that could turn off the encryption of names (E2).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Reads and writes passphrases and keys. None is ever an argument, which other users could see."""
 
-from __future__ import annotations
-
 import os
 import sys
 from base64 import b32encode

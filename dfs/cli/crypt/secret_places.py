@@ -1,7 +1,5 @@
 """Keeps keys and passphrases from places where a cluster's servers get them."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

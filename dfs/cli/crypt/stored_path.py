@@ -1,7 +1,5 @@
 """`dfs crypt path`: translates a plain path for those who have no key, such as `dfs erase`."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """`dfs crypt list`, `lock` and `export-key`: the keys on this device. They need no server."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.cli import output

@@ -4,8 +4,6 @@ They check everything before they change anything. A new passphrase is on the di
 depends on it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """`dfs drive`: the commands of the sync client (`dfs.remote.drive`)."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.cli.drive import choices, history, link, login, rewind, running, setup, shares, tray

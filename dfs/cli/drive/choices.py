@@ -1,7 +1,5 @@
 """`dfs drive exclude`, `include`, `pause`, `resume`, `confirm` and `undo`."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """Finds what a local path is at the cluster. It descends by ids, since shares have no paths."""
 
-from __future__ import annotations
-
 import errno
 import os
 

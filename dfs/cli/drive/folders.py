@@ -1,7 +1,5 @@
 """Finds the synced folder that a command means."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from unicodedata import normalize

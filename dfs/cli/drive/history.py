@@ -3,8 +3,6 @@
 What is restored at the cluster arrives by syncing, so it cannot overwrite an unsynced edit.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`dfs drive link`: the address of a local file in the browser. It grants nobody anything."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

@@ -4,8 +4,6 @@ The device makes the secret. The gateway gets only its digest, from a browser in
 logged in. So nothing is stored at the gateway before the user has confirmed it.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Shows a folder's status to people and to programs, and the progress of a sync."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """`dfs drive rewind`: rewinds the cluster's side of a synced folder. Syncing does the rest."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Both exit with 0 if all is synced, 4 if some files cannot be, 3 if the gateway c
 and 1 if a folder is stopped or paused. `status` does so only with `--wait`.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import signal

@@ -1,7 +1,5 @@
 """`dfs drive add`, `remove`, `limit` and `autostart`: what this machine syncs, and how."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`dfs drive shares` and `accept`: folders of other people within a synced folder."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from typing import Any

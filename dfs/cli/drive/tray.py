@@ -3,8 +3,6 @@
 It reads and writes the same files as the other commands, and syncs nothing itself.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import textwrap

@@ -1,7 +1,5 @@
 """`dfs cat`: prints files."""
 
-from __future__ import annotations
-
 import errno
 
 import click

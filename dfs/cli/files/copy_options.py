@@ -1,7 +1,5 @@
 """The arguments and options that `put`, `get` and `cp` share."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable

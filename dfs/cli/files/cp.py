@@ -1,7 +1,5 @@
 """`dfs cp`: copies files within the cluster."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.cli.files.copy_options import CopyOptions, copy_options

@@ -1,7 +1,5 @@
 """`dfs du`: adds up the space that directories use."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import click

@@ -1,7 +1,5 @@
 """`dfs find`: lists paths below a directory, by name and kind."""
 
-from __future__ import annotations
-
 import fnmatch
 import stat
 

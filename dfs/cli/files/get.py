@@ -1,7 +1,5 @@
 """`dfs get`: copies files and trees from the cluster to local files or standard output."""
 
-from __future__ import annotations
-
 import os
 import sys
 

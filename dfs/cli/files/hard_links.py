@@ -4,8 +4,6 @@ The first name of a file is copied along with all other files. Its further names
 and are linked only to a copy that has succeeded.
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.errors import Failure

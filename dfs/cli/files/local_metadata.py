@@ -3,8 +3,6 @@
 The data matters more: what a file system refuses is named, and the copy is made without it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """`dfs ls`: lists directories."""
 
-from __future__ import annotations
-
 import stat
 from dataclasses import dataclass
 from typing import Any

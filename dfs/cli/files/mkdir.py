@@ -1,7 +1,5 @@
 """`dfs mkdir`: creates directories."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.cli.files.plain_names import keep_out_plain

@@ -1,7 +1,5 @@
 """`dfs mv`: moves or renames files atomically."""
 
-from __future__ import annotations
-
 import errno
 
 import click

@@ -4,8 +4,6 @@ This check precedes all work. While a tree is copied, `PlainGuard` checks each n
 refuses plain names by itself.
 """
 
-from __future__ import annotations
-
 import errno
 import posixpath
 from collections.abc import Sequence

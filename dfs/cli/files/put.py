@@ -1,7 +1,5 @@
 """`dfs put`: copies local files, trees or standard input to the cluster."""
 
-from __future__ import annotations
-
 import os
 import stat
 

@@ -1,7 +1,5 @@
 """`dfs rewind`: puts a folder back as it was, in the cluster or through a gateway."""
 
-from __future__ import annotations
-
 import errno
 import os
 from functools import partial

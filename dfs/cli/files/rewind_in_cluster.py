@@ -1,7 +1,5 @@
 """Runs a rewind in the command's own process, with the cluster's key or a credential."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Callable

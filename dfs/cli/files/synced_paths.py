@@ -3,8 +3,6 @@
 That applies only where no cluster or gateway is named, so no script's path changes its meaning.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -7,8 +7,6 @@ all their entries. A new tree gets its name at the end, so a killed copy leaves 
 `dfs.rules.namespace.copies` says what a copy keeps: `PRESERVED` with -p, and otherwise `BARE`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

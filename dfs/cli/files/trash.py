@@ -1,7 +1,5 @@
 """`dfs trash`: what was removed or replaced, and how to get it back."""
 
-from __future__ import annotations
-
 import os
 
 import click

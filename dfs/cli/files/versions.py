@@ -1,7 +1,5 @@
 """`dfs versions`: what a file has contained before, according to the trash and to snapshots."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """The library's walk, for a command's session."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from dfs.cli.outcome import Outcome

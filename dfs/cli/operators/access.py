@@ -1,7 +1,5 @@
 """`dfs access`: says who may do what to a path, and lists what is open to everybody."""
 
-from __future__ import annotations
-
 import os
 from ipaddress import ip_address
 

@@ -1,10 +1,8 @@
 """What the commands share that manage accounts: only root and the owner of / may run them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
-from typing import Concatenate, ParamSpec
+from typing import Concatenate
 
 import click
 
@@ -13,8 +11,6 @@ from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.gateway.accounts.registry import Registry
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.identity.management import People
-
-P = ParamSpec("P")
 
 
 def run_managed(target: Target, work: Callable[[CommandSession, Registry], Awaitable[None]]) -> int:
@@ -29,7 +25,7 @@ def run_managed(target: Target, work: Callable[[CommandSession, Registry], Await
     return target.run(managed)
 
 
-def managing(
+def managing[**P](
     work: Callable[Concatenate[CommandSession, Registry, P], Awaitable[None]],
 ) -> Callable[P, int]:
     """Decorator: like `in_session`, for an administrator's work."""

@@ -1,7 +1,5 @@
 """`dfs audit`: turns the audit trail on and off, asks it questions, and verifies it."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -4,11 +4,8 @@ Their addresses come from the leader, or from any master if none leads. All are 
 time, once. The result for a server that cannot be asked says why.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 import trio
 
@@ -23,11 +20,9 @@ from dfs.messages.cluster import ServerStatus
 from dfs.net.rpc import Connection
 from dfs.runtime import Env
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class ServerReply(Generic[T]):
+class ServerReply[T]:
     """The answer of one chunkserver. None if it could not be asked; `problem` says why."""
 
     server: int
@@ -36,7 +31,7 @@ class ServerReply(Generic[T]):
     problem: str = ""
 
 
-async def ask_servers(
+async def ask_servers[T](
     env: Env,
     settings: config.Client,
     timeout_s: float,

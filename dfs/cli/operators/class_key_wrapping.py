@@ -4,8 +4,6 @@ The key itself never changes. A file is replaced in one step, and only after the
 unwrapped its new form (K1). A new key is never written in plain.
 """
 
-from __future__ import annotations
-
 import os
 
 from dfs import config

@@ -4,8 +4,6 @@ An existing key is never replaced, since packs may need it. A new one is durable
 the user as whom the chunkserver runs.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import stat

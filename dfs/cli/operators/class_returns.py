@@ -1,10 +1,8 @@
 """The options of `dfs class` for two-way tiers: --return with its settings, and --idle auto."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -14,8 +12,6 @@ from dfs.config import units
 from dfs.errors import Code, Failure
 from dfs.messages.classes import AUTO_IDLE_S, NEVER, UNLIMITED, Returns, StorageClass
 from dfs.rules.namespace.storage_classes import takes_back
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 AUTO = "auto"
 _BUDGETS = {AUTO: 0, "unlimited": UNLIMITED}
@@ -41,7 +37,7 @@ def _size(
     return size_bytes
 
 
-def options(function: F) -> F:
+def options[F: Callable[..., Any]](function: F) -> F:
     """Decorator. Except for `returns`, the parameters are named like the fields of `Returns`."""
     each = (
         click.option(

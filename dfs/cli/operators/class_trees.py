@@ -4,8 +4,6 @@ Both keep no state, so if they end early, repeating the command finishes the wor
 its class before it is listed, so files that are created meanwhile inherit the new one.
 """
 
-from __future__ import annotations
-
 import errno
 import signal
 import stat

@@ -4,8 +4,6 @@ They lie outside of their bucket's directory (`dfs.gateway.s3.store.versions`), 
 the tree would leave them unencrypted, or under a key that is about to be destroyed.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import stat

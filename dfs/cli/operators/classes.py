@@ -3,14 +3,12 @@
 The leader checks a definition. `class_trees` works on paths, and `class_keys` makes key files.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import trio
@@ -32,8 +30,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
 from dfs.messages.common import ROOT, Attributes
 from dfs.runtime.real import RealEnv
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 NO_SCHEDULE = (
     "there is no snapshot schedule, so only `dfs class apply` packs:"
@@ -102,7 +98,7 @@ def _text(_context: click.Context, _parameter: click.Parameter, value: str | Non
     return None if value is None else os.fsencode(value).decode(errors="backslashreplace")
 
 
-def _definition(function: F) -> F:
+def _definition[F: Callable[..., Any]](function: F) -> F:
     """Decorator: adds the name and the options of a class."""
     options: tuple[tuple[str, str, str, Any, str], ...] = (
         ("--after", "after_s", "TIME", _time, "Pack chunks of this age, or `never`; at first 1d."),

@@ -1,7 +1,5 @@
 """`dfs clock`: sets the cluster's time back after the masters' clocks were ahead."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.admin.overview import look

@@ -4,13 +4,11 @@ A new credential's files are written before the masters hear of it, so no secret
 are removed again if the masters refuse it. No existing file is replaced.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import tomli_w
@@ -46,8 +44,6 @@ from dfs.messages.credentials import (
     Role,
 )
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 ID_MAX = 2**32 - 2
 LIMIT_MAX = 2**53
 
@@ -75,7 +71,7 @@ def _rate(_ctx: click.Context, _parameter: click.Parameter, value: str | None) -
     return None if value is None else min(sizes.size(value.removesuffix("/s")), LIMIT_MAX)
 
 
-def _limit_options(function: F) -> F:
+def _limit_options[F: Callable[..., Any]](function: F) -> F:
     """Add an option for each field of `RateLimits`."""
     options = (
         click.option(

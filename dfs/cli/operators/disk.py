@@ -1,7 +1,5 @@
 """`dfs disk`: lists the chunkservers' disks, starts or ends a drain, accepts a new disk."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.admin.chunkservers import disk_as_dict, disk_table, find, find_disk

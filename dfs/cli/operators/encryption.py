@@ -1,7 +1,5 @@
 """Formats the line of `dfs status` about encrypted disks. Each server reports its own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from dfs.admin.chunkservers import Chunkserver

@@ -1,7 +1,5 @@
 """`dfs erase`: removes paths or a person from the present and all history."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

@@ -1,7 +1,5 @@
 """`dfs erasure`: what erasures have done, and what is left."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

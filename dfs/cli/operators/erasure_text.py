@@ -1,7 +1,5 @@
 """Plans and reports of erasures, as lines for people and as JSON."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from types import MappingProxyType

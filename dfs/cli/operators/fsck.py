@@ -5,8 +5,6 @@ findings. The exit code is 0 only if everything is sound and fully redundant. Ot
 severity of the worst finding.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import sys

@@ -4,8 +4,6 @@
 a new leader, the check is started again, and all findings are new, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 What no single shard can do is done here: junctions are compared with volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

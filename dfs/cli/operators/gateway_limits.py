@@ -3,10 +3,8 @@
 Each shows the present setting if it gets no new one. Other modules add them to their groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from msgspec.structs import asdict, replace
@@ -25,8 +23,6 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import CACHE_SETTING, Buckets
 from dfs.net.http.caching import CACHE_MAX_S, CACHE_MIN_S
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
@@ -41,7 +37,7 @@ def _byte_rate(_ctx: click.Context, _parameter: click.Parameter, value: str | No
     return min(rate, LIMIT_MAX)
 
 
-def _rate_options(function: F) -> F:
+def _rate_options[F: Callable[..., Any]](function: F) -> F:
     """Add an option for each field of `Rates`, and `--json`."""
     options = (
         _json_option,

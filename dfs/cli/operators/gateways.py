@@ -7,7 +7,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import ip_network
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -23,12 +23,11 @@ from dfs.runtime.real.sd_notify import Ready
 if TYPE_CHECKING:
     from dfs.gateway.common.process import Listening
     from dfs.gateway.s3.process import Wanted
-F = TypeVar("F", bound=Callable[..., Any])
 _ORIGIN = re.compile(r"https?://([a-z0-9.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?")
 _BASE = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
 
 
-def gateway_options(listen: str) -> Callable[[F], F]:
+def gateway_options[F: Callable[..., Any]](listen: str) -> Callable[[F], F]:
     """Decorator: the options of both gateways. `listen` is the default address."""
     file, address = click.Path(dir_okay=False), "HOST:PORT"
     options = (

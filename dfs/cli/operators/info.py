@@ -5,8 +5,6 @@ differing replicas are found without reading their data. A write reaches the rep
 other, so they count as differing only if a second look finds each of them unchanged.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import AsyncIterator

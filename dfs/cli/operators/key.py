@@ -4,8 +4,6 @@ Masters and chunkservers are asked directly. They report the keys of the clients
 to them. The exit code is 4 when some servers could not be asked, and 3 when none could.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@
 service, so they may use another token than the servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import AbstractAsyncContextManager
 

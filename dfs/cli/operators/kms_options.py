@@ -1,16 +1,12 @@
 """The options by which a command finds the key management service, and its own token."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import click
 
 from dfs.config.text_file import absolute_path
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class ServiceChoice(NamedTuple):
@@ -20,7 +16,7 @@ class ServiceChoice(NamedTuple):
     token_file: str = ""
 
 
-def service_options(function: F) -> F:
+def service_options[F: Callable[..., Any]](function: F) -> F:
     """Decorator: adds the options, and passes them as `service`."""
 
     @click.option("--kms-file", metavar="FILE", help="Instead of `kms.toml` beside the key file.")

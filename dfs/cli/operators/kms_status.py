@@ -4,8 +4,6 @@ Chunkservers and gateways report their keys to the leader. The command itself al
 keys, so it can tell at a mirror without a gateway whether they would be readable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from itertools import chain

@@ -1,7 +1,5 @@
 """`dfs lease`: shows leases, inodes that clients fight over, and file locks."""
 
-from __future__ import annotations
-
 import click
 
 from dfs.admin.sessions import sessions

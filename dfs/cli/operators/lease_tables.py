@@ -4,8 +4,6 @@ Sessions are shown in hexadecimal, as in logs. In JSON they are text, since JSON
 size are not safe.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Any

@@ -9,8 +9,6 @@ Machines recognize each other by the descriptions of their sessions. So no state
 masters of any release will do.
 """
 
-from __future__ import annotations
-
 import glob
 import logging
 import os

@@ -1,7 +1,5 @@
 """Formats the leader's answer about file locks, for people and programs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """`dfs mirror`: keeps a read-only copy at a second site, and changes which site is writable."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """`dfs node`: lists chunkservers, drains them, sets them to maintenance, and removes them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -16,8 +16,6 @@ A notice is one JSON object that several kinds of receivers accept:
     version, status, alerts, ...   Alertmanager's webhook, version 4, for gateways to mail and SMS
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`dfs quota`: limits what directories may use."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`dfs s3`: the gateway, its keys and its buckets."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """The commands of `dfs s3` that revoke or import keys."""
 
-from __future__ import annotations
-
 from typing import BinaryIO
 
 import click

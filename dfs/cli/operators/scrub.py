@@ -4,11 +4,9 @@ Every chunkserver is asked directly, so this also works without a leader. The ex
 some of them could not be asked, and 3 when none could.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
@@ -37,8 +35,6 @@ from dfs.messages.scrubbing import (
 from dfs.net.rpc import Connection
 from dfs.net.rpc.codec import Message
 from dfs.runtime.real import RealEnv
-
-T = TypeVar("T")
 
 ASK_TIMEOUT_S = 5.0
 PAGE = 256
@@ -119,7 +115,7 @@ def quarantine(target: Target, server: int | None, as_json: bool, clear: bool, y
 # -- requests
 
 
-def _run(
+def _run[T](
     target: Target, server: int | None, ask: Callable[[Connection], Awaitable[T]]
 ) -> list[ServerReply[T]]:
     settings = target.settings()
@@ -165,7 +161,7 @@ def _clear(target: Target, server: int | None, as_json: bool) -> int:
 # -- output
 
 
-def _show(
+def _show[T](
     replies: Sequence[ServerReply[T]], shown: Callable[[T], Any], lines: list[str], as_json: bool
 ) -> int:
     """Print the answers, and name the servers that gave none. Returns the exit code."""
@@ -176,7 +172,7 @@ def _show(
     return exit_for_answers(sum(each.answer is None for each in replies), len(replies))
 
 
-def _as_dict(reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
+def _as_dict[T](reply: ServerReply[T], shown: Callable[[T], Any]) -> dict[str, Any]:
     answer = None if reply.answer is None else shown(reply.answer)
     return {
         "server": reply.server,

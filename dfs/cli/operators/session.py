@@ -1,7 +1,5 @@
 """`dfs session`: lists the clients' sessions, and ends one."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """`dfs shard`: adds, lists and removes groups of masters with their chunkservers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any

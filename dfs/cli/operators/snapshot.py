@@ -1,7 +1,5 @@
 """`dfs snapshot`: takes, lists, compares and removes snapshots, and sets their schedules."""
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath
@@ -281,7 +279,7 @@ def _interval(every_s: int) -> str:
 async def access_command(session: CommandSession, who: str | None, as_json: bool) -> None:
     """Set or show who gets into snapshots.
 
-    With `all`, users read there what they were allowed to read when the snapshot was taken.
+    With `all`, users read there what they could read when the snapshot was taken, and may read now.
     """
     if who is not None:
         _must_be_root(session, "changes the access to snapshots")

@@ -1,7 +1,5 @@
 """`dfs status`: shows whether the data is safe, why not, and what is being done about it."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

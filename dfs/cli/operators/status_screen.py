@@ -5,8 +5,6 @@ fits on about one screen for any cluster: long lists are cut, and name the comma
 rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

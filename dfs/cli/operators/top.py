@@ -1,7 +1,5 @@
 """`dfs top`: shows the busiest clients, volumes and kinds of requests."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import json

@@ -1,7 +1,5 @@
 """`dfs upgrade`: convert the data of the release before 0.1 (`dfs.migrate`)."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """`dfs usage`: who fills the cluster, and when it will be full."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -1,13 +1,11 @@
 """`dfs user`: the accounts with which people log in to the web gateway."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
 from collections.abc import Callable
 from pathlib import PurePosixPath
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -27,8 +25,6 @@ from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.gateway.identity import handover
 from dfs.gateway.identity.management import ENABLED, NO_SECOND_FACTOR
 from dfs.messages.common import Attributes
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 ROLES = click.Choice(("admin", "user", "guest"))
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
@@ -51,7 +47,7 @@ async def _point_out_new_name(session: CommandSession, uid: int, old: str) -> No
         output.remark(f"S3 calls this user {new} now: change the bucket policies that name {old}")
 
 
-def _details(function: F) -> F:
+def _details[F: Callable[..., Any]](function: F) -> F:
     """Decorator: the options that `create` and `set` share."""
     for option in (
         click.option("--password-stdin", is_flag=True, help="Read a password from standard input."),

@@ -1,7 +1,5 @@
 """`dfs user provider`: the providers of OpenID Connect through which people log in."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """`dfs volume`: directories that credentials open."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Any

@@ -8,8 +8,6 @@ SIGHUP ends this only on a terminal, which is then closed. Elsewhere it changes 
 configuration is read again each time anyway.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """`dfs web`: the gateway for browsers."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from typing import Any

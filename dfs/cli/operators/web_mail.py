@@ -1,7 +1,5 @@
 """`dfs web mail`: the SMTP server through which gateways send invitations and notices."""
 
-from __future__ import annotations
-
 from email.utils import parseaddr
 from functools import partial
 from urllib.parse import urlsplit

@@ -4,8 +4,6 @@ The URL is a secret, because everybody who knows it can write into the chat. So 
 host and port are ever shown, also in errors.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import urllib.parse

@@ -4,8 +4,6 @@ Each is tried once, and raises no Failure. What it does not bring is asked for i
 which retries and reports damage. All bytes are verified (C5).
 """
 
-from __future__ import annotations
-
 import logging
 
 import trio

@@ -8,8 +8,6 @@ blocks and a few segments.
 `fuse/lanes/answers.c` has the same checks, but leaves answers that end early to this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
@@ -30,7 +28,7 @@ OVERHANG_BYTES = 2 * (BLOCK_BYTES + segments.SEGMENT_MAX_BYTES) + 4096
 
 
 class Fetched(NamedTuple):
-    """Verified bytes of a chunk, from `offset` on, with their checksums (`dfs.rules.chunk.checksums`).
+    """Verified bytes of a chunk, from `offset` on, with the checksums of their blocks.
 
     They may begin earlier and end later than what was asked for. They end earlier only where the
     chunk ends.

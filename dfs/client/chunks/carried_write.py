@@ -8,8 +8,6 @@ Invariants:
 - It counts as done only if the masters answer with the copy. Otherwise it is sent as usual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ so is every chunk that it borrows from. If this client dies before that, no file
 and the masters have it deleted. A small write may travel in the copy (`carried_write`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import AsyncGenerator, Callable, Sequence

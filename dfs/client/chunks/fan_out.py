@@ -22,8 +22,6 @@ Later writes may take the chain meanwhile. They never have the same bytes (`dfs.
 so their order does not matter.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -5,8 +5,6 @@ If it is only late, the next one is asked as well (`hedging.py`).
 This module knows nothing of overlays, truncations or retries with new locations (`reader.py`).
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

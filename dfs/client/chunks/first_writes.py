@@ -12,8 +12,6 @@ every overlay of the file, and tell whole blocks from torn ones. Nor can the wri
 server would know that the replicas differ if the client died meanwhile.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.client.chunks import bases, overlays

@@ -10,15 +10,13 @@ Invariants:
 - A hedge never fails a read, and is cancelled when the read ends.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import trio
 
@@ -28,8 +26,6 @@ from dfs.errors import Failure
 from dfs.net.rpc import Connection
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
-
-T = TypeVar("T")
 
 LATE_FACTOR = 4
 FIRST_USUAL_S = 0.05  # until reads have been measured
@@ -55,7 +51,7 @@ def kind_of(length_bytes: int) -> ReadKind:
 
 
 @dataclass(slots=True, eq=False)
-class _Read(Generic[T]):
+class _Read[T]:
     kind: ReadKind
     began: float
     hedge: Callable[[], Awaitable[T | None]]
@@ -81,7 +77,7 @@ class Hedger:
         self.usual_s = dict.fromkeys(ReadKind, FIRST_USUAL_S)
         self.is_allowed: Callable[[], bool] = lambda: True
 
-    async def race(
+    async def race[T](
         self,
         kind: ReadKind,
         first: Awaitable[T],

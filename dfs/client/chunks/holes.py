@@ -5,8 +5,6 @@ written, or were punched. If none of them answers, the chunk counts as full of d
 wrong. The blocks that an overlay borrows are data.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

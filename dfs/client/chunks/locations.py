@@ -17,8 +17,6 @@ So does the writer of a chunk that lacks the key of its file's class, since the 
 later (`_lacks_key`). A copy borrows only what has its own key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ all other blocks itself, be they data or holes. What its replicas hold in the pl
 block means nothing. A base's own map does not matter: a map names the chunk that has the bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A file is divided into slots of one packet, numbered from its beginning. No slot
 border.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ A preallocated chunk is a handle that no other client gets, and the servers for 
 valid for `limits.place_s`, because servers come and go.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 

@@ -4,8 +4,6 @@ A probe distinguishes a hung server from a slow one. It is a request that waits 
 A server that does not answer that within `limits.probe_timeout_s` is silent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import trio

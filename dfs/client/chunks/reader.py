@@ -8,8 +8,6 @@ any other, from servers that are told its recipe. Beneath all that, a range come
 this machine, or else from the disk cache, or else from a server.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections import defaultdict

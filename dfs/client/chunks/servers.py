@@ -3,8 +3,6 @@
 These are hints. Nothing here decides whether data is good.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from dfs.messages.metadata import ChunkLocation, Replica

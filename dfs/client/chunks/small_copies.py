@@ -9,8 +9,6 @@ A copy needs few of the rules in `fan_out`, since no file refers to its chunk ye
   neither a late message nor a difference between its replicas matters.
 """
 
-from __future__ import annotations
-
 import trio
 from msgspec.structs import replace
 

@@ -4,8 +4,6 @@ The first message comes when it takes longer than any failover. More follow now 
 when the data goes out again. Only hard clients keep data for so long (`Shared.hard`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Hashable, Iterable
 

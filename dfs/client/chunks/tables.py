@@ -4,8 +4,6 @@ It makes no difference whether the chunk is an overlay, is packed, or has a pend
 two chunks have equal bytes in a block if their tables have equal entries there.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from dfs.client.chunks import overlays

@@ -6,8 +6,6 @@ leader is told, for `dfs status`. It believes only its own tests. Its answer has
 current address, since a server that has moved never answers at the old one.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ So old and new bytes travel in one message, under one checksum of the writer (C5
 verified the old bytes, and ensures that nobody changes them meanwhile (`first_writes`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -11,8 +11,6 @@ failure each file is left to its `ChunkWriter`, which knows how to recover, and 
 server that was silent. Batching then pauses, longer with each failure in a row.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

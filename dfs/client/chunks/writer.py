@@ -23,8 +23,6 @@ How a failed link is distinguished from a slow one:
 A change of blocks that an overlay borrows is always synced (`first_writes`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

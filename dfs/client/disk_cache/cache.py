@@ -12,13 +12,10 @@ Invariants:
 - A sick disk is not read at all (`_health`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -40,7 +37,6 @@ from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 ERASED_MAX = 1024  # chunks in one batch
 
@@ -245,7 +241,7 @@ class DiskCache:
             await self.updater.has_tried.wait()
         self.updater.has_tried.set()  # no further read waits for it
 
-    async def _on_disk(self, call: Callable[..., T], *, is_data: bool = False) -> T | None:
+    async def _on_disk[T](self, call: Callable[..., T], *, is_data: bool = False) -> T | None:
         """Make a call of `CacheFile`, in a thread if it has to wait. None if it fails."""
         if self._health.is_sick():
             return None
@@ -262,7 +258,7 @@ class DiskCache:
             log.debug("%s: the disk cache cannot be read: %s", self._env.name, error)
             return None
 
-    async def _in_thread(self, work: Callable[[], T]) -> T | None:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T | None:
         """Return None if the disk is too slow, or has lately been."""
         clock = self._env.clock
         if self._health.is_sick():

@@ -7,8 +7,6 @@ Invariants:
   cached of them fails the next comparison, in this process or any other.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.client.chunks.locations import ChunkLocations

@@ -5,8 +5,6 @@ latest numbers as u64, little-endian. Several clusters may share it. Anything el
 All functions block, and their caller holds the cache file's lock.
 """
 
-from __future__ import annotations
-
 import struct
 from contextlib import closing
 

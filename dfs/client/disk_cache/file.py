@@ -7,8 +7,6 @@ Calls with `wait=False` are for the event loop. They raise BlockingIOError in pl
 the disk. All calls may raise OSError.
 """
 
-from __future__ import annotations
-
 import logging
 import weakref
 

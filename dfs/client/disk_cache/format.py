@@ -18,8 +18,6 @@ data. So any mixture of old, new and damaged bytes gives either the right block 
 Another version of the format has another file name.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import astuple, dataclass
 

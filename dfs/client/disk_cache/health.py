@@ -6,8 +6,6 @@ for a lock of the file system. Only a probe in the background ends that, so no p
 finding out. The pause before it doubles with each relapse.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

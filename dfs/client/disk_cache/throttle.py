@@ -6,8 +6,6 @@ So if it arrives faster than a limit, storing pauses. What is stored thus forms 
 keeps read-ahead working, and each further pass over the data adds more of them.
 """
 
-from __future__ import annotations
-
 BURST_S = 0.25  # so much time's worth of data is stored at any speed
 PAUSE_S = 1.0
 

@@ -6,8 +6,6 @@ Invariants: no reader waits for a change. What does not fit into the queue is dr
 batch that fails. A disk that hangs delays the client's end by `END_S` at most.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ There is one attempt. A chunk without a table is a miss, and the read from its s
 with whatever is wrong.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Sequence

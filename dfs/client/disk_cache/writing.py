@@ -11,8 +11,6 @@ more data than fits keeps the part that it has. A segment that is idle for a day
 A segment counts as used when half of its size has been read: one hot block does not keep it.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections import Counter

@@ -1,7 +1,5 @@
 """A bound on the bytes that many tasks hold together (C9)."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Other clients report errors when a file is closed, so their credit has no end.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ a small file's bytes are dropped as soon as the row shows that other clients hav
 (`History.version`).
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -11,8 +11,6 @@ fsync promises all of the file's data. So it covers every chunk until all data o
 known to be durable (`others_synced`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.client.file.write_errors import WriteErrors

@@ -25,8 +25,6 @@ The rules:
 It pays only for files that are synced often, so a single fsync commits as usual.
 """
 
-from __future__ import annotations
-
 import math
 import stat
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ one message. Large `bytes` are kept as they came, without a copy. Small writes a
 buffer that grows.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

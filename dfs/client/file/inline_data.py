@@ -11,8 +11,6 @@ remembers that allocation while the file is open, and accepts writes there even 
 full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple

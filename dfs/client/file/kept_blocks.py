@@ -5,8 +5,6 @@ time stays like any other cached data. So reads that never repeat neither push o
 cache, nor take new memory.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from dfs.client.file.read_cache import ReadCache

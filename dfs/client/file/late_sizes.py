@@ -8,8 +8,6 @@ Invariants:
   or data only after a release, so these stay exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ readable all the same, under a *waiver* (`Leases.waive`), which ends with the ne
 heartbeat.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.client.file.modification import ChangingFile

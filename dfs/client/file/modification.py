@@ -9,14 +9,11 @@ Invariants:
   failed, may have left bytes there. So before a file grows over a gap, the masters truncate them.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -38,7 +35,6 @@ from dfs.rules.namespace.permissions import bits_lost_by_change
 from dfs.rules.namespace.records import BLOCK_BYTES_OF_STAT
 from dfs.runtime.network import Buffer
 
-T = TypeVar("T")
 SET_ID_BITS = stat.S_ISUID | stat.S_ISGID
 _EXPECTED_S = 0.01  # between two looks whether other writes have been put
 ALLOCATED_END_BYTES = 1 << 40  # of a file, up to where allocated space behind its end is looked for
@@ -223,7 +219,7 @@ class ChangingFile(KnownFile):
         await self.announce_size(offset + len(data))
         return offset
 
-    async def _until_answered(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _until_answered[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """Wait for masters that are unavailable, but not for another client that keeps the file."""
         return await self.shared.patiently(ask, clients=False)
 

@@ -4,8 +4,6 @@ Owns what is the handle's own: how far it has reported write errors (the rules a
 `dfs.client.file.write_errors`), and where its reader is.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

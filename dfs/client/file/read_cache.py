@@ -4,8 +4,6 @@ The cache keeps pieces per inode and slot of the packet grid. A piece never chan
 the range that it covers. Pure bookkeeping without I/O.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from operator import itemgetter

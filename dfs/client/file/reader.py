@@ -6,8 +6,6 @@ and ends the sharing of fetches in flight there. They still answer the readers t
 whose reads began before that write returned. But they answer no later reader, and are not cached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property

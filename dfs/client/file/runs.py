@@ -5,8 +5,6 @@ without waiting. A whole run lies within one step of the event loop. No recall, 
 error or other writer can come between, and only time passes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

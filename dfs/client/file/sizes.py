@@ -13,8 +13,6 @@ If all those mounts accept late sizes, growth is announced in the background
 No lock of the file is held during an announcement. The other mount may need the file to answer.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.client.file.late_sizes import LateSizes

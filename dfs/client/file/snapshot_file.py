@@ -5,17 +5,12 @@ if the snapshot is still there when the bytes have arrived. The row's `clones` i
 number, which distinguishes it from a later one in the same slot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from dfs.client.file.open_file import OpenFile
 from dfs.client.lanes.settled_file import SettledFile
 from dfs.errors import Failure
 from dfs.runtime.network import Buffer
-
-T = TypeVar("T")
 
 
 class SnapshotFile(OpenFile):
@@ -42,7 +37,7 @@ class SnapshotFile(OpenFile):
         self.must_be_usable()
         await self.state.must_be_in(self.attributes.clones)
 
-    async def _unless_removed(self, work: Awaitable[T]) -> T:
+    async def _unless_removed[T](self, work: Awaitable[T]) -> T:
         try:
             result = await work
         except Failure as failure:

@@ -4,8 +4,6 @@ Data whose write has returned is *accepted*, and waits. Other data is refused. W
 as in the file's `DirtyBuffer`.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Awaitable, Callable, Iterator

@@ -6,8 +6,6 @@ written, or until the session ends. That takes along what was not written, unles
 mount: then the journal has it, and the handles move to a successor (J8).
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Callable, Iterator

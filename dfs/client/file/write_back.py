@@ -13,8 +13,6 @@ unavailable: the data waits here, and so do flushes and syncs. A mount's data al
 for space (`FileSpace`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

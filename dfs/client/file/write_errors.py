@@ -14,8 +14,6 @@ A handle reports errors from the time while it was open for writing. If no `writ
 reported an error, the next `sync` does, even of a handle that another program opens later.
 """
 
-from __future__ import annotations
-
 from dfs.errors import SAVED_ASIDE, Failure
 from dfs.net.rpc.calls import copy_of
 

@@ -3,8 +3,6 @@
 `fuse/lanes/reads.h` implements it, and has its invariants. The simulator has a twin.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable
 from typing import NamedTuple, Protocol

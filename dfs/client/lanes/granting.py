@@ -8,8 +8,6 @@ Invariants:
 - Lanes never retry, and judge no server. A returned read takes the ordinary path, which does both.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import NamedTuple, NoReturn

@@ -1,7 +1,5 @@
 """The counters of a mount's lanes, which `fuse.metrics` reads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dfs.client.lanes.carrier import Cause

@@ -7,8 +7,6 @@ Invariants:
   after a lane that has ended at once, as when either side cannot start a thread.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from typing import cast

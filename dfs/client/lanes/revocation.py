@@ -5,8 +5,6 @@ writes to it (`Leases.begin_write`), and when its chunks are dropped or truncate
 (`ChunkLocations`). Closing its last handle revokes them too, so only open files are listed.
 """
 
-from __future__ import annotations
-
 from dfs.client.lanes.carrier import Carrier
 
 

@@ -1,7 +1,5 @@
 """What an open file tells the granter. It is valid only within one step of the event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The mount's own processor time does not count as waiting: a stream that is slow 
 be slower still without lanes.
 """
 
-from __future__ import annotations
-
 import math
 
 from dfs.runtime import Env

@@ -9,8 +9,6 @@ If the masters commit nothing for `patience_s` of the sender, calls that wait fo
 UNAVAILABLE. The changes stay in the queue, and may be committed later.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -5,12 +5,9 @@ once, and all at the same time. So a cluster without a majority still says how i
 the configuration does not name are asked where the others have them registered.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 import trio
 
@@ -29,8 +26,6 @@ from dfs.net.rpc import Connection, Endpoint, Identity, connect
 from dfs.net.rpc.admission import is_refusal
 from dfs.net.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
-
-R = TypeVar("R")
 
 ELECTION_S = 2.5  # for how long a running election is waited for
 _AGAIN_S = 0.25
@@ -223,7 +218,7 @@ def no_master_answers(answers: Iterable[Answer]) -> Failure:
     return Failure(Code.UNAVAILABLE, f"no master answers: {problems}")
 
 
-async def conversing(
+async def conversing[R](
     env: Env,
     settings: config.Client,
     address: str,
@@ -233,7 +228,7 @@ async def conversing(
     return await converse(endpoint_of(env, settings), address, talk)
 
 
-async def converse(
+async def converse[R](
     endpoint: Endpoint,
     address: str,
     talk: Callable[[Connection], Awaitable[R]],

@@ -12,14 +12,11 @@ state on each new connection, before any other request. It does so again after a
 that it does not lead: a master that leads again begins with an empty memory.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import trio
 
@@ -38,7 +35,6 @@ from dfs.runtime.broadcast import Broadcast
 
 log = logging.getLogger(__name__)
 
-A = TypeVar("A")
 
 # After these failures a master may have carried out the request.
 AMBIGUOUS = frozenset({Code.OUTCOME_UNKNOWN, Code.CONNECTION_LOST, Code.TIMEOUT})
@@ -143,11 +139,11 @@ class Leader:
         while self._resumed is not None:
             await self._resumed.wait()
 
-    async def call(self, message: Message, answer: type[A]) -> A:
+    async def call[A](self, message: Message, answer: type[A]) -> A:
         """Return the leader's answer. Raises its Failure, or the last one when time is up (EIO)."""
         return await self.ask(lambda: message, answer)
 
-    async def ask(
+    async def ask[A](
         self,
         make: Callable[[], Message],
         answer: type[A],
@@ -212,7 +208,7 @@ class Leader:
 
         await self.converse(nothing, retry_for_s=retry_for_s)
 
-    async def converse(
+    async def converse[A](
         self,
         talk: Callable[[Connection], Awaitable[A]],
         attempts: Attempts | None = None,

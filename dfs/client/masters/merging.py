@@ -4,8 +4,6 @@
 pieces. The merged change leaves the rows that the last call was answered with.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.messages.metadata import Numbered

@@ -21,8 +21,6 @@ If a session ends while
     another task ends it, too  the second one has no effect: it names the session that it means
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field

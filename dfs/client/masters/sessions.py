@@ -11,8 +11,6 @@ others fail with NO_SESSION, since it cannot be known any more whether they were
 A mount loses neither: see `keep_journals` and `dfs.client.replay`.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -1,7 +1,5 @@
 """Connects one open file with the prefetcher, until its first read has got what was fetched."""
 
-from __future__ import annotations
-
 from dfs.client.prefetch.prefetcher import Prefetcher
 from dfs.messages.common import Attributes
 

@@ -11,8 +11,6 @@ There are two patterns:
 A file is predicted once for each pass through its directory.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence

@@ -15,8 +15,6 @@ Invariants:
   ignored until enough other data has been read.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import OrderedDict
 from collections.abc import Container, Sequence

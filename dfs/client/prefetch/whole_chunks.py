@@ -4,8 +4,6 @@ Each chunk gets one attempt, and a hedge if that is late. A chunk that fails has
 and no error is raised: the ordinary reader tries all replicas, and reports what remains.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from contextlib import suppress

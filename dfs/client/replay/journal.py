@@ -7,8 +7,6 @@ says after which of them it came, and which of them makes it part of its file.
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 import math
 import stat
 from collections import deque

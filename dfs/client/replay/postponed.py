@@ -4,8 +4,6 @@ They keep their order among each other, so no name gets ahead of its file's data
 entries overtake them. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Collection, Mapping

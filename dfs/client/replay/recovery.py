@@ -5,8 +5,6 @@ only one recovery runs at a time. Rescues follow in the background, one after th
 entries that wait for space: a second client applies them, and the mount is one of its "others".
 """
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import logging

@@ -6,8 +6,6 @@ enters that client's own journal, so it is in exactly one of the two if that ses
 An entry for which there is no space moves to `postponed` (J19).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import deque

@@ -9,8 +9,6 @@ it could not get its new name.
 These are ordinary calls of the mount, so a further pause does not disturb them.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -5,8 +5,6 @@ when it is done, and by then the name is somebody else's. That call fails, once:
 up cannot be told from the program.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable
 

@@ -10,8 +10,6 @@ rise, so new names come last. A listing is known for one range of cookies. Names
 were invalidated since are `unsure`: they are asked for one by one, and a listing begins anew.
 """
 
-from __future__ import annotations
-
 import stat
 from bisect import bisect_left
 from collections import OrderedDict, deque

@@ -4,8 +4,6 @@ Invariant: that time rises with each call, unless the masters' clocks are set ba
 `SET_BACK_NS`. It counts from this machine's boottime, since people may set the wall clock.
 """
 
-from __future__ import annotations
-
 from dfs.runtime import Clock
 
 SET_BACK_NS = 60 * 10**9

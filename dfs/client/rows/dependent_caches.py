@@ -1,7 +1,5 @@
 """The caches that are filled from the rows of `Leases`, such as a kernel's, as protocols."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -4,8 +4,6 @@ Rows and a kernel's attributes expire by themselves, but mapped pages do not. Th
 longer than the client counts (`SAFE_PART`), which leaves the time to drop them.
 """
 
-from __future__ import annotations
-
 from dfs.client.rows.leases import Leases
 from dfs.runtime import Clock
 

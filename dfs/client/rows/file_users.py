@@ -6,8 +6,6 @@ soon as any answer brings the lease: their request may stand behind a client tha
 this one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

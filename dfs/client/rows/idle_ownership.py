@@ -12,8 +12,6 @@ Closed files that are no longer changed (*finished*) go back much earlier when a
 through them, which saves it one recall for each.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Container
 from copy import copy

@@ -1,7 +1,5 @@
 """Inode numbers for what is created here, taken from the masters in advance."""
 
-from __future__ import annotations
-
 import trio
 
 from dfs.client.masters.leader import Leader

@@ -11,8 +11,6 @@ The end of the session takes an inode from any state to NONE. An inode that is n
 but has uncommitted changes, is released as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum

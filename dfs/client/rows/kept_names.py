@@ -10,8 +10,6 @@ That stays true without a lease, because every name that is added gets a new coo
 is a repair by fsck, after which all is forgotten (`Rows.repairs`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from dfs.caches.lru import LruCache

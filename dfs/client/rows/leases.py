@@ -13,8 +13,6 @@ each inode lies in `inode_state`. Invariants:
 - While its session lasts, the client releases no file in the middle of a program's system call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any

@@ -9,8 +9,6 @@ The client also remembers how far it has shown each directory. A name that no pr
 listing is no part of a recursive removal, so the trash need not keep it if it is new.
 """
 
-from __future__ import annotations
-
 from array import array
 from functools import partial
 

@@ -7,14 +7,12 @@ number and time. The client first asks for what it does not own. If it cannot ge
 other clients change it too, the leader carries out the operation.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -56,8 +54,6 @@ from dfs.rules.namespace.quotas import Use
 from dfs.rules.namespace.records import Inode
 from dfs.rules.namespace.rows import Rows
 from dfs.rules.namespace.tables import EXTENTS
-
-_T = TypeVar("_T")
 
 OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls may wait for these
 OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
@@ -248,7 +244,7 @@ class LocalChanges:
         with self._leases.turns.waiting(directories[0]):
             return await self._watched(operation, own)
 
-    async def _watched(self, operation: Operation, wait: Callable[[], Awaitable[_T]]) -> _T:
+    async def _watched[T](self, operation: Operation, wait: Callable[[], Awaitable[T]]) -> T:
         """Wait for other clients.
 
         Raises ESTALE if the operation has to begin again, because it keeps something locked in the

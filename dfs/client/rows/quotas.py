@@ -6,13 +6,10 @@ the masters. Data is committed later: until then a part is set aside for its fil
 returned after a while, so that other clients are not refused because of it.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -32,7 +29,6 @@ from dfs.runtime.shielding import run_shielded
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 AGAIN_S = 0.25  # between two attempts, while other clients may return their reservations
 MORE_FILES, MORE_BYTES = 1000, 256 << 20  # taken in addition to what is needed
 
@@ -92,7 +88,7 @@ class QuotaReservations:
         """Make sure that so much is reserved. Raises EDQUOT."""
         await self.patiently(partial(self._in_turn, partial(self._take, use)))
 
-    async def patiently(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def patiently[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeat the attempt while it fails only for quota that other clients may return."""
         give_up_at = self._env.clock.monotonic() + self._limits.quota_patience_s
         while True:

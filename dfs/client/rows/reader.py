@@ -6,15 +6,12 @@ alone: so the answer is true of one moment, with or without leases. The leader d
 uncommitted changes. So these are committed first, and meanwhile nothing is changed here.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import TypeVar
 
 import msgspec
 
@@ -34,8 +31,6 @@ from dfs.net.rpc.retry import Backoff
 from dfs.rules.namespace import queries, snapshot_inodes
 from dfs.rules.namespace.queries import inode_record
 from dfs.runtime import Env
-
-A = TypeVar("A")
 
 ROUNDS = 16  # rounds of fetching rows that a question turns out to need, before it fails
 REST_S = 0.1  # local changes pause this long for the leader's answer; doubles with each retry
@@ -64,7 +59,7 @@ class RowReader:
         self._awaiting_siblings: set[int] = set()  # directories
         self._awaiting_ownership: set[int] = set()  # files
 
-    def known(self, question: Callable[..., A], *about: object) -> A | None:
+    def known[A](self, question: Callable[..., A], *about: object) -> A | None:
         """The answer, or None if the rows cached here do not suffice. Raises its Failure."""
         if not self._leases.valid():
             return None
@@ -75,7 +70,7 @@ class RowReader:
         self._meter.row_hits += 1
         return answer
 
-    async def ask(
+    async def ask[A](
         self, question: Callable[[HeldRows], A], wanted: Wanted, *, contents_along: int = 0
     ) -> A:
         """The answer to a question about `wanted`. Raises its Failure, or the leader's.
@@ -129,7 +124,7 @@ class RowReader:
         self._look_ups.note(found.inode, now(), has_previous=held.knows_row(found.inode - 1))
         return found
 
-    async def _ask(
+    async def _ask[A](
         self, question: Callable[[HeldRows], A], about: int, asked: dict[int, Wanted]
     ) -> A:
         for _ in range(ROUNDS):
@@ -367,7 +362,7 @@ class RowReader:
         return None if overtaken or any(leases.is_dirty(r.inode) for r in rows.inodes) else rows
 
 
-async def by_halves(limit: int, ask: Callable[[int], Awaitable[A]]) -> A:
+async def by_halves[A](limit: int, ask: Callable[[int], Awaitable[A]]) -> A:
     """The answer for a page of so many entries, or of fewer if their rows are too large."""
     while True:
         try:

@@ -1,7 +1,5 @@
 """Builds the report of a client's leases to a new leader (`RegisterOpens`). Pure."""
 
-from __future__ import annotations
-
 import sys
 from array import array
 from collections.abc import Iterable

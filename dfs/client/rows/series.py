@@ -5,8 +5,6 @@ read-ahead, the window grows while the requests follow that order, and shrinks o
 a hint: nothing is wrong if it is too small or too large.
 """
 
-from __future__ import annotations
-
 import math
 
 SERIES_S = 1.0  # the longest time between two requests of one series

@@ -5,8 +5,6 @@ first. The inode and its lease stay, and the next read asks the leader again. Th
 location that came with the row of a larger file is counted and evicted in the same way.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

@@ -20,8 +20,6 @@ A turn may leave a *clean tail*: no chunk has bytes past the file's end
 turn has begun, here or elsewhere.
 """
 
-from __future__ import annotations
-
 import math
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -4,14 +4,11 @@ Each has its own session, leases and commit queue, so a shard that is away stall
 share the read cache and the buffers. The limit for written data is divided among them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -21,8 +18,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.shards import Shard, Shards
 from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.tasks.parallel import for_each
-
-T = TypeVar("T")
 
 LOOK_S = 0.25  # interval of the checks whether a shard has gone silent
 WINDOWS_MIN = 2  # of written data that each client may buffer, however many there are
@@ -142,7 +137,7 @@ class ShardClients:
         await with_each(self, end)
 
 
-async def with_each(shards: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
+async def with_each[T](shards: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
     """Do the work for all shards at once. Raises the first Failure when all have ended."""
     await for_each(shards, work, on_failure="finish")
 
@@ -170,7 +165,7 @@ def is_silent(client: Client) -> bool:
     return client.shared.env.clock.monotonic() - (math.inf if since is None else since) >= SILENCE_S
 
 
-async def unless_silent(client: Client, ask: Callable[[], Awaitable[T]]) -> T | None:
+async def unless_silent[T](client: Client, ask: Callable[[], Awaitable[T]]) -> T | None:
     """Return the answer of `ask`, or None as soon as the client's shard is silent."""
     if is_silent(client):
         return None

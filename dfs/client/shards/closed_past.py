@@ -3,8 +3,6 @@
 Only shard 0 knows these. So a router asks it, and adds the answer to the request for the trash.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.client.client import Client

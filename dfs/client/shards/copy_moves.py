@@ -5,8 +5,6 @@ next version, and get its shares (`master.state.files.copy_moves`). Neither shar
 half of the move, so each is told of its own. No name goes to another shard than its file's.
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.client.client import Client

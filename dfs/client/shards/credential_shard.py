@@ -1,7 +1,5 @@
 """Finds the shard that a client with a volume's credential has to ask. It does no I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from dfs import config as configuration

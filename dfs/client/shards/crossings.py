@@ -9,8 +9,6 @@ for the shard or fails. A mount's lookup gets one too, because the kernel locks 
 while a lookup waits.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import defaultdict

@@ -5,8 +5,6 @@ path on both sides. One that has come, gone, been renamed or moved is listed who
 directory. So a shard needs a snapshot only if one of its volumes is in that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from dfs.client import diff, snapshots

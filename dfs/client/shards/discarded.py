@@ -7,8 +7,6 @@ In shard 0 the empty root stays for erasures. Mounts do not list its name, so th
 walk the whole tree meet no error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from dfs.client.client import Client

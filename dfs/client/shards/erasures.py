@@ -9,8 +9,6 @@ that is narrowed to their shard erases them by their paths in that shard's own i
 move has left behind is erased with the volume's own files (`old_copies`).
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

@@ -5,13 +5,10 @@ used, and work on files from many places leaves out those that cannot be reached
 mirror also look only at the used shards, so a lookup that crosses a junction notes its shard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import TypeVar
 
 from dfs.client.client import Client
 from dfs.client.shards.clients import unless_silent
@@ -20,9 +17,6 @@ from dfs.errors import Code, Failure, Refusal
 from dfs.messages.common import Attributes
 from dfs.rules.namespace.flags import JUNCTION
 from dfs.rules.namespace.shard_inodes import numbers, shard_of
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 
 class _Request:
@@ -68,7 +62,7 @@ def used_clients(client: Client) -> list[Client]:
     return [one for one in client.open_clients() if request is None or one.shard in request.shards]
 
 
-async def unless_away(
+async def unless_away[T, U](
     client: Client, inode: int, work: Callable[[], Awaitable[T]], instead: U
 ) -> T | U:
     """Return the result of work in an inode's shard, or `instead` if that cannot be reached.
@@ -102,7 +96,7 @@ async def unless_away(
     return instead
 
 
-async def or_unavailable(client: Client, inode: int, work: Callable[[], Awaitable[T]]) -> T:
+async def or_unavailable[T](client: Client, inode: int, work: Callable[[], Awaitable[T]]) -> T:
     """Like `unless_away`, but raises Failure UNAVAILABLE. So it fails in seconds."""
 
     async def boxed() -> tuple[T]:

@@ -10,8 +10,6 @@ since erasures need it to find the old copy's history.
     uploads/ID         in the target's shard: the parts of a multipart upload, while they are copied
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 

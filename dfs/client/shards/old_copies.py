@@ -4,8 +4,6 @@ An old copy has the names that the volume had when it moved. A file that was ren
 found by its new path, so the erasure's report names the old copies.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator, Sequence
 from itertools import product

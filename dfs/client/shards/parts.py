@@ -1,7 +1,5 @@
 """A router's locks and access times, and each client's part of the kernel's caches."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from dfs.client.access_times import Policy

@@ -4,12 +4,10 @@ A shard's masters know only paths from its own inode 1, which has a directory fo
 volumes. No permission is checked here.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Callable, Sequence
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from msgspec.structs import replace
 
@@ -27,8 +25,6 @@ from dfs.messages.volumes import VolumeStatus
 from dfs.net.rpc.codec import Message
 from dfs.rules.namespace.flags import JUNCTION
 from dfs.rules.namespace.shard_inodes import shard_of
-
-Row = TypeVar("Row", QuotaStatus, VolumeStatus)
 
 OF_SERVICES = b".dfs"  # names in a shard's inode 1 that begin so are no volumes
 
@@ -100,7 +96,7 @@ async def volume_roots(client: Client) -> dict[bytes, int]:
     }
 
 
-async def in_all_shards(
+async def in_all_shards[Row: (QuotaStatus, VolumeStatus)](
     client: Client,
     request: Callable[[int], Message],
     rows_of: Callable[[Any], Sequence[Row]],

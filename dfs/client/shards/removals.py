@@ -15,8 +15,6 @@ A move also copies within a shard, as between two volumes. So from the first ren
 refused with EXDEV, its own removals wait for such data, too. Its names are in order anyway.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -8,13 +8,11 @@ While the cluster has no other shard, each call goes straight to shard 0's clien
 several calls for every request, so each method tests `_routes` itself, and spares a further call.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import trio
 from msgspec.structs import replace
@@ -56,8 +54,6 @@ from dfs.rules.namespace.junctions import UNUSABLE
 from dfs.rules.namespace.queries import Listed
 from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 
 class Router(Client):
@@ -498,7 +494,7 @@ class Router(Client):
 
     # -- what concerns shard 0 alone
 
-    async def unless_silent(self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
+    async def unless_silent[T](self, ask: Callable[[], Awaitable[T]], last: T | None) -> T:
         return await self._home.unless_silent(ask, last)
 
     async def end_others(self) -> None:

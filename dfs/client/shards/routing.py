@@ -3,8 +3,6 @@
 Every request that a leader takes is in exactly one of the three tables, which a test checks.
 """
 
-from __future__ import annotations
-
 from operator import attrgetter
 from types import MappingProxyType
 

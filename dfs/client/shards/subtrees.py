@@ -1,7 +1,5 @@
 """A tree together with the volumes of other shards below it. No permission is checked."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from dataclasses import dataclass

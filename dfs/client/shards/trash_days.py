@@ -6,8 +6,6 @@ differ. So the followers first get the attribute `FOLLOWS`, with the days that t
 still has those days follows, too, and a repeated command finishes an interrupted one.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ feed before each answer. So an answer takes one request, however many volumes th
 Commands use `dfs.client.shards.places` instead. No permission is checked here.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 from typing import NamedTuple

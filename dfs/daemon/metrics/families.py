@@ -3,8 +3,6 @@
 Names follow its conventions: base units, `_total` for counters (which the library appends).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Protocol
 

@@ -5,8 +5,6 @@ collector reads the instrument when metrics are requested. This module does not 
 Prometheus.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 # From an RPC within one machine to the longest wait (C6: 3 s). All histograms have the same bounds,

@@ -1,7 +1,5 @@
 """The metrics of a process's periodic jobs (`dfs.tasks.periodic`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from prometheus_client.core import Metric

@@ -9,8 +9,6 @@ consistent. A thread formats them. The result is kept for `cache_s`, so that fre
 little. Readiness is checked for each request, without any I/O.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Metrics of the process: memory, files, processor time, tasks, and the event loop's delay."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Metrics of a node's connections, from the counters of `dfs.net.rpc.meter`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from prometheus_client.core import Metric

@@ -5,8 +5,6 @@ served at a time, and a new one replaces the oldest, so silent clients cannot lo
 invalid, too long or too slow request ends its connection with one log line.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import NoReturn

@@ -6,8 +6,6 @@ are sent, and the next one says how many were left out.
 An event goes to the shard of its file. If that is away, shard 0 records it without a path.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -8,8 +8,6 @@ two leaders cannot both write it.
 Each site has a trail of its own. A mirror also has the files of its source.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import hashlib

@@ -5,8 +5,6 @@ now, also if that has moved to another shard. Without a junction it begins with 
 `shard 1:/name-1a2b3c4d/file`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

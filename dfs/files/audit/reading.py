@@ -1,7 +1,5 @@
 """Answers questions from the trail's files and from the masters' queue, and verifies the files."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections import deque

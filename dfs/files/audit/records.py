@@ -1,7 +1,5 @@
 """One record, as a line of JSON. JSON escapes line ends, so no name can begin another record."""
 
-from __future__ import annotations
-
 import msgspec
 
 ACTIONS = (

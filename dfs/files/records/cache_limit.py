@@ -3,8 +3,6 @@
 Gateways apply it to their answers. An erasure derives from it until when a cache may serve a file.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.layout import ROOT_INODE

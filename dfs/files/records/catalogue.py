@@ -5,8 +5,6 @@ write the records describe their formats. A test refuses a folder that is missin
 these fields with the types that gateways store.
 """
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64decode
 

@@ -3,8 +3,6 @@
 Records are handled as plain JSON here, so fields that a newer gateway has written are kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ is removed after whatever is found through it. Gateways may change records meanw
 No gateway can use a damaged record, so it is left as it is, and holds up no work on others.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ its last change, and a new folder counts as one name. The audit trail adds who h
 Only directories count that the user can list.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence

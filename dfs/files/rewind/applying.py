@@ -5,8 +5,6 @@ Every state in between is one from which a new plan leads to the same end. Permi
 before old contents return, and widened last (R9).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,9 +1,6 @@
 """Spreads the work on many files over tasks, and the questions about them over requests."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import TypeVar
 
 from dfs.client import Client
 from dfs.errors import Failure, Refusal
@@ -11,16 +8,14 @@ from dfs.files.trees import StoppedError
 from dfs.messages.rewind import FILES_MAX, CompareFiles, Comparison, Comparisons
 from dfs.tasks.parallel import for_each
 
-T = TypeVar("T")
-
 AT_ONCE = 16
 
 
-def batches(items: Sequence[T], size: int = FILES_MAX) -> Iterator[tuple[T, ...]]:
+def batches[T](items: Sequence[T], size: int = FILES_MAX) -> Iterator[tuple[T, ...]]:
     return (tuple(items[at : at + size]) for at in range(0, len(items), size))
 
 
-async def in_parallel(items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> None:
+async def in_parallel[T](items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> None:
     """After an error no more items are begun. Those in progress are finished, not cancelled."""
     expected = Failure, Refusal, StoppedError
     await for_each(items, work, at_once=AT_ONCE, on_failure="finish", expected=expected)

@@ -5,8 +5,6 @@ change. If a colleague has written it since that snapshot, the version in the tr
 Nothing is planned, or told, of names in directories that the user cannot list (R3).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import Counter

@@ -3,8 +3,6 @@
 It names only paths of the plan, and people whom the folder's activity would name, too.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

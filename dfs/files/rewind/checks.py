@@ -4,8 +4,6 @@ Afterwards the targets form a tree in which no two nodes have the same place. Th
 operation again, apart from the few that `contents` makes as root.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ keeps that one's owner and permissions, as after any save. Otherwise it gets tho
 like a file from the trash. The mtime is set last, so a repeated rewind sees what is unfinished.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Sequence

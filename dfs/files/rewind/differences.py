@@ -3,8 +3,6 @@
 Planning and the check of the result both use it, so a difference is either undone or named (R10).
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.errors import quoted

@@ -4,8 +4,6 @@ It takes out of a plan what would end up readable by more people, and marks the 
 matters while the plan is applied. Later work of colleagues that the plan keeps gets no new readers.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain

@@ -1,7 +1,5 @@
 """Says why the cluster has refused a step of a rewind. It advises a repeat only if that helps."""
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -1,7 +1,5 @@
 """The folder that is rewound, its user, and the snapshots that this user may use for it (R3)."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Callable
@@ -9,7 +7,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from itertools import dropwhile
-from typing import ParamSpec, TypeVar
 
 from dfs.client import Client, snapshots, versions
 from dfs.errors import Code, Failure, ignoring, os_failure
@@ -24,9 +21,6 @@ from dfs.rules.namespace.permissions import EXECUTE
 from dfs.rules.namespace.rewinding import can, can_list
 from dfs.rules.namespace.shard_inodes import shard_of
 from dfs.rules.namespace.snapshot_inodes import present_of
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 DEPTH_MAX = PATH_MAX_BYTES // 2
 
@@ -65,7 +59,7 @@ class Folder:
         rights = self.files.client.rights
         return rights is None or not rights.limits_users
 
-    async def compute(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def compute[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a pure pass over a plan in a thread. It may take longer than a lease lasts."""
         return await self.files.env.run_blocking(partial(work, *args, **kwargs), "rewind")
 

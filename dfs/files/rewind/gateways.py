@@ -1,7 +1,5 @@
 """What a rewind needs of the gateways' records, which lie in a higher layer."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Completes the pure `checks` of a plan by those that have to ask the cluster."""
 
-from __future__ import annotations
-
 import errno
 import json
 import posixpath

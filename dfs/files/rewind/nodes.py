@@ -3,8 +3,6 @@
 The nodes form two trees with the same tops: one by their present places, one by their targets.
 """
 
-from __future__ import annotations
-
 import enum
 import stat
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ does not know who is in which group, so every membership counts as possible. Onl
 to be in the group of what they own. An owner passes their gate, since they can change its mode.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -4,8 +4,6 @@ If the trash loses a file meanwhile, the failed steps are planned and applied on
 then finds what still differs.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Callable, Collection, Sequence

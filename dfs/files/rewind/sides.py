@@ -4,8 +4,6 @@ In a directory that both sides have, only the names are looked up that the leade
 other is listed whole. Hidden names are left out (R4), and closed directories are not entered (R3).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import Counter, defaultdict

@@ -6,8 +6,6 @@ is undone. Another's change ends that, and so is kept. The steps of a rewind are
 a story follows them, but stays as suspect as it was, since the rewind may have been undone.
 """
 
-from __future__ import annotations
-
 import codecs
 import enum
 import math

@@ -1,7 +1,5 @@
 """What people are told about a plan: the JSON of the REST interface, and of `--json`. Pure."""
 
-from __future__ import annotations
-
 import heapq
 import stat
 from collections import Counter

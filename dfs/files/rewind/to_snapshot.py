@@ -5,8 +5,6 @@ without a partner are removed. What an earlier rewind has restored is paired by 
 equal, so a repeated rewind does only the rest.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import Counter, defaultdict
 from itertools import groupby

@@ -7,8 +7,6 @@ groups are the machine's, and an account whose uid the machine does not know is 
 oldest first. Accounts that an older release has deleted have only their first name, in `numbers`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Literal
 

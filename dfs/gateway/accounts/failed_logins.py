@@ -10,8 +10,6 @@ Each gateway also counts in memory. That is all there is while the cluster refus
 attempt that has to wait writes nothing.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 So a favourite follows its file through saves and renames. It gives no right to the file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from dfs.client import Client

@@ -3,8 +3,6 @@
 A full name is only shown. It need not be unique, and nothing finds an account by it.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

@@ -3,8 +3,6 @@
 A group that has no name is called by its number.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.client import Client

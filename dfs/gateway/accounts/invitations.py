@@ -3,8 +3,6 @@
 A secret is `UID.RANDOM`. Its digest is in the account, so a new one replaces the last.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

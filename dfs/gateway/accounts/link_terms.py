@@ -7,8 +7,6 @@ A link with a download limit stores each download before it begins, so all gatew
 the limit. Other downloads are added every `FLUSH_S`; a gateway that stops loses those of that time.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -9,8 +9,6 @@ networks. A guesser can take every free moment of a shared count. So networks th
 owner is known to use share none, and a network's first attempts share none with later attempts.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from typing import Protocol

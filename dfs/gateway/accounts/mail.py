@@ -4,8 +4,6 @@ Links have the configured address, never one from a request. A letter is tried f
 gateway dies just after sending it, it arrives twice.
 """
 
-from __future__ import annotations
-
 import logging
 import smtplib
 import ssl

@@ -3,8 +3,6 @@
 A notice has the name that its file had then. It gives no right to the file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

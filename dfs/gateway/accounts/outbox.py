@@ -4,8 +4,6 @@ A letter says only what is to be written to whom. So no secret waits here, and a
 one mail. `dfs.gateway.accounts.mail` writes and sends the letters.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Finds the uid that a search means by an owner: a number, an account, or a user of the machine."""
 
-from __future__ import annotations
-
 import re
 
 from dfs.gateway.accounts.accounts import Accounts

@@ -1,19 +1,14 @@
 """Hashes and checks passwords with argon2id, two at a time: each takes 64 MiB and a processor."""
 
-from __future__ import annotations
-
 import errno
 import unicodedata
 from collections.abc import Callable
-from typing import TypeVar
 
 import argon2
 import trio
 
 from dfs.errors import os_failure
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 AT_ONCE, WAITING_MAX = 2, 64
 SALT_BYTES = 16
@@ -48,7 +43,7 @@ class Passwords:
         except argon2.exceptions.VerificationError, argon2.exceptions.InvalidHashError:
             return False
 
-    async def _in_turn(self, work: Callable[[], T]) -> T:
+    async def _in_turn[T](self, work: Callable[[], T]) -> T:
         if self._turns.statistics().tasks_waiting >= WAITING_MAX:
             raise os_failure(errno.EBUSY, "too many passwords wait to be checked")
         async with self._turns:

@@ -1,7 +1,5 @@
 """The authenticated sender of a request."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dfs.gateway.accounts.accounts import Account

@@ -4,8 +4,6 @@ New uids and gids come from one range. Each leaves a document at `numbers/N`, wh
 no newcomer inherits files.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

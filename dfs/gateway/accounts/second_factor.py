@@ -3,8 +3,6 @@
 Each code counts once, on all gateways together: using it changes the account's document.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 from urllib.parse import quote

@@ -4,8 +4,6 @@ The cookie is `UID.SECRET`, with 256 random bits of which only the SHA-256 is st
 30 days after its last use. One that still lacks its second factor ends after five minutes.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

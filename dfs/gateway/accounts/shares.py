@@ -12,8 +12,6 @@ download limit ends with `_LIMITED`. While `settings/links` says `false`, no lin
 A share that was made with a token ends with that token.
 """
 
-from __future__ import annotations
-
 import errno
 import hmac
 from collections.abc import AsyncIterator

@@ -3,18 +3,14 @@
 Results are cached for a minute. Look-ups run in a thread, since they may block.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from dfs.runtime import Env
-
-T = TypeVar("T")
 
 KEPT, KEPT_S = 10_000, 60.0
 
@@ -44,7 +40,7 @@ class Machine:
         """Return gid and name of the group with that gid or name, or None."""
         return await self._ask(_group, which)
 
-    async def _ask(self, find: Callable[[int | str], T], key: int | str) -> T:
+    async def _ask[T](self, find: Callable[[int | str], T], key: int | str) -> T:
         now_s = self._env.clock.monotonic()
         until_s, kept = self._known.get((find, key), (now_s, None))
         if until_s > now_s:

@@ -4,8 +4,6 @@ Mode 2770 alone is not enough, since a new file gets its maker's umask. A defaul
 Users and groups that an ACL names keep what they have, and get no more.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import AsyncIterator

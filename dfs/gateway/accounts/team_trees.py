@@ -8,8 +8,6 @@ These keep their permissions, whoever asks:
 What is removed meanwhile is passed over.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import Counter

@@ -6,8 +6,6 @@ A token that another one has made counts only as long as that does.
 A device's token is at `tokens/device-DIGEST`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 

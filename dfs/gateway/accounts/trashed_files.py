@@ -1,7 +1,5 @@
 """Changes the permissions of what a directory has in the trash, when its tree gets other users."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from functools import partial

@@ -4,8 +4,6 @@ The masters' index returns an inode's names. They are cached, and checked at eac
 name up. So a result is as fresh as any look-up, and mostly needs no request.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """The operator's limit on how long shared caches may keep a public answer."""
 
-from __future__ import annotations
-
 from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.files.records.cache_limit import NAME, CacheLimit

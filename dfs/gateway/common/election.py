@@ -5,8 +5,6 @@ regularly. One that finds the time expired enters itself. If two gateways worked
 the only harm would be double work.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.client import Client

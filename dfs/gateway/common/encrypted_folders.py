@@ -1,9 +1,7 @@
-"""Recognizes end-to-end encrypted folders by their mark (`dfs.remote.crypt.marks`). No gateway has a key.
+"""Recognizes encrypted folders by their mark (`dfs.remote.crypt.marks`). No gateway has a key.
 
 Gateways use this only to spare people mistakes and meaningless results (E6).
 """
-
-from __future__ import annotations
 
 import errno
 

@@ -7,8 +7,6 @@ A share shows nothing that was lost before it began, or outside of what is share
 that a file has brought along, nor the trash of a folder from before it was moved in.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncGenerator, Sequence

@@ -1,7 +1,5 @@
 """The kind and the media type of a file. Pure."""
 
-from __future__ import annotations
-
 import mimetypes
 import stat
 from typing import Literal

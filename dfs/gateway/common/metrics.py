@@ -1,7 +1,5 @@
 """The metrics of a gateway of either kind."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

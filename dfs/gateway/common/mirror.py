@@ -3,10 +3,8 @@
 After a forced promotion they also give files other ETags (`version_of`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import trio
 
@@ -15,8 +13,6 @@ from dfs.client.shards.isolation import used_clients
 from dfs.errors import Code, Failure, Refusal
 from dfs.messages.common import Attributes
 from dfs.net.http.connection import Response
-
-T = TypeVar("T")
 
 LOOK_S = 1.0  # as often as heartbeats tell the role
 
@@ -53,7 +49,7 @@ def must_be_current(client: Client) -> None:
             raise MirrorError("This site is a mirror, and too far behind its source")
 
 
-async def unless_behind(client: Client, answering: Awaitable[T]) -> T:
+async def unless_behind[T](client: Client, answering: Awaitable[T]) -> T:
     """Return a request's answer, unless a shard that it has used is too far behind.
 
     A refusal, such as "no such key", would be just as outdated.

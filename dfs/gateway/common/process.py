@@ -1,7 +1,5 @@
 """The process of a gateway of either kind: a client of the cluster, a server, and its metrics."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable, Sequence

@@ -8,8 +8,6 @@ after another gets no errors. One that would wait too long is refused at once, a
 key. Only administrators write them. A link's rates are among its terms.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import NamedTuple, Self

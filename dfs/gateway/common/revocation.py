@@ -3,8 +3,6 @@
 A transfer can take hours. Its right is checked again between pieces, from cached documents.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from typing import Self

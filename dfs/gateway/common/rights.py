@@ -8,8 +8,6 @@ counts does not exist for the principal (ENOENT).
 No symbolic link is followed, so none leads out of a right. Names that gateways hide do not exist.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -19,7 +17,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from itertools import dropwhile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dfs.client import Client
 from dfs.client.shards.isolation import lookup_or_stand_in
@@ -36,9 +34,6 @@ from dfs.rules.namespace import snapshot_inodes
 from dfs.rules.namespace.flags import STAND_IN
 from dfs.rules.namespace.paths import HIDDEN
 from dfs.rules.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 ENDING_MAX_BYTES = 16
 
@@ -167,7 +162,7 @@ class Node:
         return Node((*self.ancestry, Step(name, attributes)), rights)
 
 
-async def first_allowed(choices: Sequence[T], attempt: Callable[[T], Awaitable[U]]) -> U:
+async def first_allowed[T, U](choices: Sequence[T], attempt: Callable[[T], Awaitable[U]]) -> U:
     """Try one right after the other while permissions are missing. Raises EACCES for none."""
     if not choices:
         raise os_failure(errno.EACCES)

@@ -5,8 +5,6 @@ last `clock_doubt_s`. It is never ahead of the gateway's own clock. So wrong clo
 requests refused, but all records are still there when the clocks have been corrected.
 """
 
-from __future__ import annotations
-
 from dfs.client import Client
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 

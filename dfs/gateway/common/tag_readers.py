@@ -4,8 +4,6 @@ S3 gateways store their uids as a JSON array, in an extended attribute of that d
 bucket's owner and the file's owner need no entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """What the claims of a provider mean for an account: its name, address and groups. Pure."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Any

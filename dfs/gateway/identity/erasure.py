@@ -1,7 +1,5 @@
 """Finds the person and the home that `dfs erase --user` means. The leader erases them."""
 
-from __future__ import annotations
-
 import re
 
 from dfs.gateway.accounts.registry import Registry, home_names, refusal

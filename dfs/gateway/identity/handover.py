@@ -5,8 +5,6 @@ storage class, versions and comments. The folder's owner changes last: until the
 handover can be repeated. Afterwards a new account can have the old name.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -9,8 +9,6 @@ A check has one of four results:
 - It is away, which changes nothing.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What `dfs user` and the administrators' pages do with accounts. All methods raise Failure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Its keys are fetched for every token, so they may rotate at any time. Methods ra
 if the person must not log in, and Failure(UNAVAILABLE) if the provider is away or misconfigured.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

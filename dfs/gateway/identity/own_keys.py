@@ -4,8 +4,6 @@ Guests get none, since a key has its uid's own rights. The document `settings/s3
 `false` if root has turned this off for everybody.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.client import Client

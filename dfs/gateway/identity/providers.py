@@ -3,8 +3,6 @@
 An identity binds an issuer and a subject to an account. No name and no address ever selects one.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

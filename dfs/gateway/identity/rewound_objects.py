@@ -1,7 +1,5 @@
 """What a person's rewind means for S3's objects. It is here since the web gateway knows no S3."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Which signed tokens and keys are accepted from a provider. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -8,8 +8,6 @@ has them fetched again, but at most once in `REFETCH_S`. While it is away, its l
 count for `STALE_S`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

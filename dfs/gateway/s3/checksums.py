@@ -1,7 +1,5 @@
 """The checksums of S3, computed together over a body."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import zlib

@@ -4,8 +4,6 @@ Any other one is refused, unless it asks for nothing: some libraries send all th
 or `false`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

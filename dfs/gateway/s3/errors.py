@@ -1,7 +1,5 @@
 """The errors of S3: a code for programs, a sentence for people, and an HTTP status."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.daemon.memory_budget import OverloadedError

@@ -4,8 +4,6 @@ Between requests a gateway keeps only caches, and its own counts for rate limits
 gateways can serve a cluster, and each of them any request.
 """
 
-from __future__ import annotations
-
 import logging
 
 from dfs.client import Client, origin

@@ -1,7 +1,5 @@
 """What S3 adds to HTTP: its errors, and keep-alive responses during long operations."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import h11

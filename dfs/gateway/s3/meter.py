@@ -1,7 +1,5 @@
 """The metrics of an S3 gateway."""
 
-from __future__ import annotations
-
 from dfs.gateway.common.metrics import Meter
 
 

@@ -1,7 +1,5 @@
 """What the process of an S3 gateway runs. `dfs.gateway.common.process` starts and stops it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

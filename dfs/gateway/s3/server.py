@@ -1,7 +1,5 @@
 """The HTTP server of the S3 gateway."""
 
-from __future__ import annotations
-
 import logging
 
 from dfs.errors import Refusal

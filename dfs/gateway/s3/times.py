@@ -1,7 +1,5 @@
 """Conversion of times in documents and headers."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from email.utils import formatdate, parsedate_to_datetime
 from functools import lru_cache

@@ -5,8 +5,6 @@ repeated elements. `None` is left out. Reading returns the same form, without na
 that define entities are refused.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The indexer must have read the feed to its end, and have looked at all that wait
 a whole purge has to run.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 

@@ -8,8 +8,6 @@ It has nothing that the person does not know, and gives no right. So it needs no
 state, and any gateway continues it.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import re

@@ -5,8 +5,6 @@ and who may perhaps read it (`u`, `g`, `a`). `tags` adds those of tags and metad
 S3 or a storage class encrypts are left out, since the index is not encrypted.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Sequence

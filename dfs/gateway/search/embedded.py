@@ -7,8 +7,6 @@ tantivy only marks removed entries, and Python cannot ask it for a merge. But it
 that has no entry left. So `purge` adds the remaining documents of such segments again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ An index has one `Document` for each inode, and the indexer's progress as that o
 magic and version are `FORMAT`: an index of another format is built anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 

@@ -10,8 +10,6 @@ A page never passes over hits silently. It is marked if an index is behind, and 
 cannot be searched at all; its cursor can then be used again.
 """
 
-from __future__ import annotations
-
 import bisect
 import errno
 import logging

@@ -1,7 +1,5 @@
 """Finds the volumes of one shard that lie below an ignored or encrypted folder of shard 0."""
 
-from __future__ import annotations
-
 import math
 
 from dfs.client import Client

@@ -9,8 +9,6 @@ Each shard is searched by itself, from its tops and from its volumes below the o
 away makes the answer incomplete.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections import deque

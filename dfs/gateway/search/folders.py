@@ -4,8 +4,6 @@ A file's document names only its own folders, so renaming a tree changes one doc
 turns a person's rights into the list of folders in which the engine is to look.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ changes come before folders that wait to be listed.
 Each shard has its own index, which ends at junctions.
 """
 
-from __future__ import annotations
-
 import errno
 import heapq
 import logging
@@ -21,7 +19,6 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -46,7 +43,6 @@ from dfs.tasks.parallel import for_each
 from dfs.tasks.periodic import Periodic
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 REST_S, RESTLESS_S = 1.5, 30.0  # after the second, a file that keeps changing is found by name
 ROUND_S, ROUND_LETTERS, AT_ONCE = 1.0, 8 << 20, 8
@@ -130,7 +126,7 @@ class Indexer:
         await self._purger.step(changes_wait=bool(self._waiting))
         await self._step()
 
-    async def _blocking(self, work: Callable[[], T]) -> T:
+    async def _blocking[T](self, work: Callable[[], T]) -> T:
         return await self._env.run_blocking(work, "index")
 
     async def open(self) -> None:

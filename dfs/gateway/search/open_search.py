@@ -1,7 +1,5 @@
 """The engine for large collections: one index of an OpenSearch cluster, through its REST API."""
 
-from __future__ import annotations
-
 import base64
 import logging
 from collections.abc import Iterator, Sequence

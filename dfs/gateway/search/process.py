@@ -1,7 +1,5 @@
 """The search process: a client of the cluster, an indexer, and a server for questions."""
 
-from __future__ import annotations
-
 import logging
 import os
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ A purge waits up to `DEFER_MAX_S` for changes that the indexer already knows of,
 text would otherwise stay for a whole pause.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator

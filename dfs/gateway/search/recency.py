@@ -1,7 +1,5 @@
 """Says how new a file is, for the order of hits and of recent files."""
 
-from __future__ import annotations
-
 from dfs.messages.common import Attributes
 
 

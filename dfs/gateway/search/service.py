@@ -4,8 +4,6 @@ The engine looks only where the person can look, as far as the index knows. So s
 files in a large cluster gets all hits at once. The asker checks them again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial

@@ -7,8 +7,6 @@ The index has a label for each key and for each pair: `t` or `m`, and a digest. 
 length make one short token. A label only proposes a file; `Tags.satisfy` decides.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from contextlib import suppress

@@ -5,8 +5,6 @@ found as a phrase. A name is also indexed by its trigrams, so that any part of i
 Hyphenated words, numbers and dates are also indexed in their other usual spellings.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import unicodedata

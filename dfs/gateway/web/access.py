@@ -1,7 +1,5 @@
 """Answers questions about access for all ways in (`dfs.gateway.identity.access`)."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import AsyncIterator

@@ -5,8 +5,6 @@ notice goes to who has made the change, to the owners of the files, and to the m
 whose folder is hit. An inbox takes each alert once, so gateways need not agree on who sends it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Container
 

@@ -3,8 +3,6 @@
 The address of such a file has a digest of all of them, so browsers may keep it for good.
 """
 
-from __future__ import annotations
-
 import hashlib
 from functools import cache
 from importlib import resources

@@ -7,8 +7,6 @@ Browsers drop a `Secure` cookie that comes by plain HTTP, Safari even on localho
 localhost gets a cookie without that mark and with another name, which counts nowhere else.
 """
 
-from __future__ import annotations
-
 import base64
 from ipaddress import ip_address
 

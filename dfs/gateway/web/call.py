@@ -1,13 +1,11 @@
 """One request as its handler sees it, and the table's entry that leads to the handler."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -33,7 +31,6 @@ from dfs.rules.namespace.shard_inodes import shard_of
 
 access_log = logging.getLogger("dfs.web.access")
 
-T = TypeVar("T")
 
 API = "/api/v1"
 JSON_MAX_BYTES = 4 << 20
@@ -189,7 +186,7 @@ class Call:
         """Return the cluster's files on behalf of that user, for this request."""
         return Files(self.parts.env, self.parts.client, caller, keep=Keep.ALONE)
 
-    async def json(self, kind: type[T]) -> T:
+    async def json[T](self, kind: type[T]) -> T:
         """Return the request's body, checked against its type."""
         try:
             return msgspec.json.decode(await self.data(JSON_MAX_BYTES), type=kind)

@@ -5,8 +5,6 @@ A file with comments has an *anchor*: a `Share` that nobody has received, at `an
 has the comments. They are removed once neither the trash nor a snapshot can bring the file back.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """What a request expects of a file: preconditions and ranges (RFC 9110), and conflicts. Pure."""
 
-from __future__ import annotations
-
 import errno
 import re
 import stat

@@ -5,8 +5,6 @@ is safe: a device then asks. `rewound-files/all` has the files that rewinds have
 replaced. It counts for everybody, since a rewind takes a snapshot first.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise

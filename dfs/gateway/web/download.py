@@ -1,7 +1,5 @@
 """Sends a user's file, with headers that keep its scripts from running in the gateway's origin."""
 
-from __future__ import annotations
-
 import re
 import stat
 from email.utils import formatdate

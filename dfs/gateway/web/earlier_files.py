@@ -5,8 +5,6 @@ trash's id, or `s` and a snapshot's number. NAME is in base64 for URLs. An id is
 folder is looked for like any other file.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The errors of the web gateway: a status, a code that stays, a cause and a remedy."""
 
-from __future__ import annotations
-
 import errno
 import logging
 

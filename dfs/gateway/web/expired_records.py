@@ -8,8 +8,6 @@ age disregards clock jumps (`SteadyTime`). A gateway whose own clock is ahead of
 leaves the job to the others.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from dfs.client import Client, snapshots

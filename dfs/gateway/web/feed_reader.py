@@ -7,8 +7,6 @@ Locations come from the masters' index and need no lease. So changes outside of 
 principal watches do not disturb the mount that makes them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A folder's entries as a principal sees them, and names for a second file of one name."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from contextlib import aclosing

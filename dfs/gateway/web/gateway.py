@@ -4,8 +4,6 @@ Every answer has the headers of `ALWAYS`, and a policy that lets nothing run unl
 chosen another one.
 """
 
-from __future__ import annotations
-
 import logging
 from email.utils import formatdate
 

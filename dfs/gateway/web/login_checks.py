@@ -6,8 +6,6 @@ together (`dfs.gateway.accounts.failed_logins`). Guesses from elsewhere never de
 which the owner has logged in, nor a browser that is logged in.
 """
 
-from __future__ import annotations
-
 from dfs.client import Client
 from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.failed_logins import Begun, Count, Counts, Networks, Secrets

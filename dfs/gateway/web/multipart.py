@@ -1,7 +1,5 @@
 """The form of an upload: a few short fields, then one file as the last part."""
 
-from __future__ import annotations
-
 from dfs.gateway.web.errors import invalid
 from dfs.net.http.connection import Body
 from dfs.net.http.forms import FormReader

@@ -6,8 +6,6 @@ before it is made, so one that is under way when a lock is taken may still be ma
 counts only while its holder could take it again (`dfs.gateway.web.sharing.holdings`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Container
 from functools import partial

@@ -1,7 +1,5 @@
 """The services that all requests of one gateway share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence, Sized
 from functools import partial

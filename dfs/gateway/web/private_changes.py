@@ -1,7 +1,5 @@
 """Keeps the feed from naming what left a bucket before the reader was let into it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dfs.client import Client

@@ -1,7 +1,5 @@
 """What the process of a web gateway runs. `dfs.gateway.common.process` starts and stops it."""
 
-from __future__ import annotations
-
 import trio
 
 from dfs import config

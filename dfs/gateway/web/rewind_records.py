@@ -3,8 +3,6 @@
 A client with a credential cannot read any of them, and goes without.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Container
 from functools import partial

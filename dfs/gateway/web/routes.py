@@ -1,7 +1,5 @@
 """The table of all calls and pages, and the route that a request takes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import get_origin

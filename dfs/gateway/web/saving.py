@@ -3,8 +3,6 @@
 `dfs.files.replacing` does the writing. The file is durable before the answer.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from dataclasses import dataclass

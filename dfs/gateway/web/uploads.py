@@ -12,8 +12,6 @@ same time. Its hash is checked again at the end.
 Both are in the shard of the upload's folder (S8). Outside of shard 0 the id ends with `-sSHARD`.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
 from functools import partial

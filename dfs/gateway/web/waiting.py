@@ -8,14 +8,11 @@ A waiter is also woken if its rights may have ended: by the permissions of a fol
 or by a document such as its token. That is only a hint, and may come late.
 """
 
-from __future__ import annotations
-
 import contextvars
 import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -29,7 +26,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-K = TypeVar("K")
 
 AGAIN_S = 1.0  # until a shard that is away is tried again
 # The inodes that a waiter's rights depend on. A folder has its permissions, a document None.
@@ -202,7 +198,7 @@ class Feeds:
                     waiter.woken.set()
 
 
-def _leave(table: dict[K, _Waiters], key: K, waiter: _Waiter) -> None:
+def _leave[K](table: dict[K, _Waiters], key: K, waiter: _Waiter) -> None:
     del table[key][waiter]
     if not table[key]:
         del table[key]

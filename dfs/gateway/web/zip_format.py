@@ -9,8 +9,6 @@ size in the header. So the bytes stand in deflate's uncompressed blocks (RFC 195
 empty entries have no descriptor.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

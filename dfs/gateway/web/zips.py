@@ -6,8 +6,6 @@ broken. Links, special files, ciphertext, paths that are too long and what the p
 read are left out, and a note in the archive names them.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import stat

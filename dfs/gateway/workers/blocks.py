@@ -1,7 +1,5 @@
 """What every reader of documents yields, and how much of it counts."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

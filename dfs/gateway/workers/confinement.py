@@ -6,8 +6,6 @@ process, and cannot map code. The filter is made with the system's libseccomp. I
 and no namespace, so it also works under the systemd unit and in containers.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

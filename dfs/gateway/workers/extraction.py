@@ -3,8 +3,6 @@
 It writes the JSON of a list of `Block`s. A document that is damaged halfway gives what came before.
 """
 
-from __future__ import annotations
-
 import codecs
 import email
 import email.policy

@@ -5,8 +5,6 @@ size of its XML, and it leaves out page headers and comments. So `office_xml` st
 packages that are large or damaged, and adds what anydoc has left out.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import zipfile

@@ -4,8 +4,6 @@ It needs the memory of one paragraph, and no part but the one that it reads. Nam
 so the strict and the transitional dialect are alike.
 """
 
-from __future__ import annotations
-
 import re
 import zipfile
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ The file is a compound document (MS-OXMSG). Each property is a stream whose name
 property's id and type. Attachments are directories. A body that exists only as RTF is left out.
 """
 
-from __future__ import annotations
-
 import io
 from email.message import EmailMessage
 

@@ -3,8 +3,6 @@
 chardet finds the encoding. It parses no structure, and is safe outside of a worker.
 """
 
-from __future__ import annotations
-
 import webencodings
 
 # The encodings that are still in use. With more of them, more short texts are guessed wrong.

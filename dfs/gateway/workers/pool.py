@@ -5,8 +5,6 @@ which confines itself, reads standard input and writes standard output. Lazy imp
 once after `preload()`, so that the fork for each job finds them done.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from functools import partial

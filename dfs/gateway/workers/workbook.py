@@ -4,8 +4,6 @@ anydoc knows Excel's number formats, but it needs 800 MB for a workbook of 2 MB,
 rows that a filter hides. So rows are streamed here, and anydoc formats their numbers in batches.
 """
 
-from __future__ import annotations
-
 import io
 import posixpath
 import re

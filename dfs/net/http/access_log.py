@@ -5,8 +5,6 @@ Each line has the time at which its request ended. A gateway that is killed may 
 its last moments.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import NoReturn
 

@@ -4,8 +4,6 @@ They are those of the system, and those in the file that `SSL_CERT_FILE` names. 
 or PEM, also in UTF-16 or with a byte order mark. It is read again when it has changed.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import os

@@ -1,7 +1,5 @@
 """Values of `Cache-Control` that tell shared caches what they may keep (RFC 9111). Pure."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from email.utils import parsedate_to_datetime

@@ -6,8 +6,6 @@ announced first ("Expect: 100-continue"), so that most refusals arrive before it
 The environment may name a proxy: TLS passes it in a tunnel, and plain requests name their server.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -6,8 +6,6 @@ h11, too, and arrive in buffers that are passed on without a copy. Heads and pie
 from the gateway's budget (`dfs.daemon.memory_budget`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress

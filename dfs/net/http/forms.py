@@ -3,8 +3,6 @@
 python-multipart parses. This module bounds what is held, and lets the file be read like a body.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 

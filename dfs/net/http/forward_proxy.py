@@ -4,8 +4,6 @@ A variable in lower case comes first, as with curl. A loopback address is never 
 another machine, where it would mean that machine. No error shows a proxy's password.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os

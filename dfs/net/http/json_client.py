@@ -3,8 +3,6 @@
 Plain HTTP is only for this machine, and never passes a proxy.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from ipaddress import ip_address

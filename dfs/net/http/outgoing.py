@@ -4,8 +4,6 @@ A request is sent once. A redirect is an answer like any other, so no secret fol
 be a secret, so no error contains it.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import re

@@ -1,7 +1,5 @@
 """Parses the Range header (RFC 9110, section 14). Pure. Only single byte ranges count."""
 
-from __future__ import annotations
-
 import re
 
 _RANGE = re.compile(r"\s*bytes\s*=\s*(\d{0,99})\s*-\s*(\d{0,99})\s*", re.ASCII | re.IGNORECASE)

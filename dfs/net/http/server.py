@@ -1,7 +1,5 @@
 """Accepts connections, dispatches their requests, and writes the access log."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from functools import partial

@@ -3,8 +3,6 @@
 Its files may be replaced while the gateway runs. New connections use the new one.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A webhook's URL may be a secret, so no error text contains it. A redirect is an 
 would lose the body.
 """
 
-from __future__ import annotations
-
 from http.client import responses
 
 from dfs.net.http import outgoing

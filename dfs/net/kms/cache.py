@@ -11,8 +11,6 @@ Invariants (K3):
 Without wrapped keys nothing is read, and nothing is sent.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -3,8 +3,6 @@
 No error shows a value of the file or the token, since people paste secrets in wrong places.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from dataclasses import dataclass, fields, replace

@@ -11,8 +11,6 @@ operator has to change. No error quotes an answer, which could contain a key or 
 Redirects are not followed.
 """
 
-from __future__ import annotations
-
 import base64
 import ssl
 from collections.abc import AsyncIterator, Callable, Sequence

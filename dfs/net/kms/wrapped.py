@@ -10,8 +10,6 @@ It is JSON, in a class's key file and in S3's documents:
 The digest shows that the service has returned the right key. It stays when a key is rewrapped.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -30,8 +30,6 @@ A dialer with a credential names it in its HELLO. The macs are then made with th
 shared key, and the dialer signs its own (`dfs.net.rpc.credential_proofs`).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import hmac
@@ -266,7 +264,7 @@ def _verify(mac: bytes, expected: bytes) -> None:
         raise unproven("it has another cluster key")
 
 
-def _decode(cls: type[codec.M], header: bytes) -> codec.M:
+def _decode[M: codec.Message](cls: type[M], header: bytes) -> M:
     try:
         return codec.decode_as(cls, header)
     except Failure as failure:

@@ -8,8 +8,6 @@ Invariant: a lent buffer is used again only when no view of it is left. The last
 thread, so a buffer returns by a single append to a list. Only one thread takes buffers.
 """
 
-from __future__ import annotations
-
 import ctypes
 from functools import cache
 from typing import Any

@@ -24,8 +24,6 @@ Invariant: an id is in the table exactly as long as its caller waits. An answer 
 late, and is dropped.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

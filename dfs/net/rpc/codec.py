@@ -10,12 +10,10 @@ not ranges: any 64-bit integer is accepted. `encode` does not check the fields, 
 checker does. Bulk data is not encoded; it is sent as the raw payload of a frame.
 """
 
-from __future__ import annotations
-
 import re
 import typing
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -54,9 +52,6 @@ class Message(msgspec.Struct, metaclass=_Registered, array_like=True, frozen=Tru
     """
 
 
-M = TypeVar("M", bound=Message)
-
-
 class UnknownMessageError(Failure):
     """This side does not know the wire id: the peer may be newer. Code BAD_MESSAGE."""
 
@@ -76,7 +71,7 @@ def decode(data: Buffer) -> Any:
         raise _refusal(data, str(error)) from None
 
 
-def decode_as(cls: type[M], data: Buffer) -> M:
+def decode_as[M: Message](cls: type[M], data: Buffer) -> M:
     """Decode a message that must be of that class. Raises Failure(BAD_MESSAGE)."""
     try:
         return msgspec.msgpack.decode(data, type=cls)

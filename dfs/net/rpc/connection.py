@@ -12,8 +12,6 @@ connection every call fails at once with CONNECTION_LOST. A peer that sends inva
 log line and the end of this connection, and nothing else.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any

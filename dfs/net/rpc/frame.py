@@ -16,8 +16,6 @@ versions can recognize each other. This module does no I/O and allocates no buff
 both lengths against the limits before the caller allocates any.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The identity of a node: its role, id and address."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

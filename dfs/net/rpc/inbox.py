@@ -10,8 +10,6 @@ A thread receives and decrypts large payloads, if the stream can do that. The ev
 the same time on a payload, whatever its size.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

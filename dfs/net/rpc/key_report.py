@@ -3,8 +3,6 @@
 Keys are named by their fingerprints (`dfs.config.key_file`). Wire ids 204 to 206.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ PING if it was silent for `idle_s`, or if a call on it timed out. If the peer th
 within `answer_s`, the connection is closed. Any received byte counts.
 """
 
-from __future__ import annotations
-
 import enum
 
 

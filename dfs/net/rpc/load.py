@@ -3,8 +3,6 @@
 A client's counters outlast its connections for a while, so that short commands are seen, too.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Answers `GetLoad` from the counters of `dfs.net.rpc.load`."""
 
-from __future__ import annotations
-
 from dfs.messages.load import ClientLoad, GetLoad, ServerLoad
 from dfs.net.rpc.endpoint import Endpoint
 from dfs.net.rpc.load import ClientName, Load

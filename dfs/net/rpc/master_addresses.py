@@ -7,8 +7,6 @@ can give running processes the new addresses before all masters move there. Then
 attempt is at a new one: each old one may cost the whole time for connecting, and sessions end soon.
 """
 
-from __future__ import annotations
-
 from itertools import chain, zip_longest
 
 from dfs.config import Chunkserver, Client

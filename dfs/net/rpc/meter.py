@@ -5,8 +5,6 @@
 create new ones.
 """
 
-from __future__ import annotations
-
 from dfs.daemon.metrics.instruments import Timings
 from dfs.errors import Code
 from dfs.net.rpc.load import Loads

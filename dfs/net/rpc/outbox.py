@@ -12,8 +12,6 @@ Invariant: `queued_bytes` is the size of the queue. Answers of handlers and cont
 exceed the limit; callers wait for space before they add to the queue.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Shares one connection per address among all tasks of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 

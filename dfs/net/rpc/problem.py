@@ -3,8 +3,6 @@
 dfs/net/rpc has its own message for this, because `dfs.messages` depends on this package.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.net.rpc.codec import Message
 

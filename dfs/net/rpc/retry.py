@@ -4,21 +4,16 @@ Each wait is drawn evenly from [half, whole] of a ceiling that doubles. So clien
 together do not retry together.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from dfs.config import Rpc
 from dfs.errors import Failure
 from dfs.runtime.env import Env
 from dfs.tasks import backoff
 
-T = TypeVar("T")
 
-
-async def retry(
+async def retry[T](
     attempt: Callable[[], Awaitable[T]], recover: Callable[[Failure], Awaitable[None]]
 ) -> T:
     """Return what `attempt` returns, and repeat it after a Failure.

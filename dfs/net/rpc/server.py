@@ -5,8 +5,6 @@ accepting side writes one log line and closes the stream, and the dialling side 
 Nothing else happens.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import closing

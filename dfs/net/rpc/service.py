@@ -16,7 +16,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _TOGETHER = 3  # from so many running handlers on, small answers are sent together
 
@@ -73,7 +72,7 @@ Handler = Callable[[Request], Any]
 Handlers = Mapping[type, Handler]
 
 
-async def at_work(clock: Clock, request: Request, work: Awaitable[T]) -> T:
+async def at_work[T](clock: Clock, request: Request, work: Awaitable[T]) -> T:
     """Do work whose waits all have limits, and keep its caller waiting meanwhile."""
 
     async def report() -> None:

@@ -11,8 +11,6 @@ answers to recalls, and so end sessions. Clients shrink their write buffers to t
 recall would wait for a long queue of throttled writes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

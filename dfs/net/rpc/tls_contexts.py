@@ -6,8 +6,6 @@ itself need not verify the certificate: it needs no authority, no name and no da
 made when first needed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -4,8 +4,6 @@ A wrong address is refused. A wrong name is only pointed out, because releases b
 compared names, so clusters may run with configurations that differ.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.net.rpc.identity import Identity
 

@@ -8,8 +8,6 @@ The associated data is the block's number (eight bytes, big-endian) and the file
 block may be short. A whole block of zeros is a hole, which gocryptfs writes and dfs only reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dfs.errors import Code, Failure

@@ -5,8 +5,6 @@ paper's names for intermediate values. Blocks are little-endian numbers, as in I
 whose test vectors are in `tests/crypt/test_format.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import reduce
 from operator import xor

@@ -4,8 +4,6 @@
 the directory of `drive.json`. It holds no token. Everything raises Failure CONFIG, or OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

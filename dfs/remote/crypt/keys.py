@@ -6,8 +6,6 @@ the passphrase's scrypt hash. Nothing else in it is authenticated, so it is read
 only one set of feature flags is accepted (E1).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Finds out whether a directory lies in an encrypted folder, for clients of the cluster (E6)."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from dfs.errors import Code, ignoring

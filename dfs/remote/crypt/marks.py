@@ -3,8 +3,6 @@
 The mark only prevents mistakes (E6). No device relies on it to decide what it encrypts (E1).
 """
 
-from __future__ import annotations
-
 import re
 
 from dfs.rules.namespace.encrypted_names import MARK as MARK

@@ -5,8 +5,6 @@ base64 without padding. So it is the same in every directory, and a rename chang
 Names are not authenticated: a foreign one is recognized only by its padding and its result.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode

@@ -1,7 +1,5 @@
 """What the client has done, for people. Nothing is decided by it."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 Action = Literal[

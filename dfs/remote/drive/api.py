@@ -5,11 +5,9 @@ All raise `Failure`. Its `detail` is the API's error code, or "" if the gateway 
 has another code. Calls with a stamp must not overlap.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -20,8 +18,6 @@ from dfs.remote.drive.seams import Random, StreamingTransport, Transport
 from dfs.remote.drive.state import MADE, State
 from dfs.remote.sync_protocol import messages
 from dfs.remote.sync_protocol.messages import Stamp
-
-T = TypeVar("T")
 
 STAMP, REPAIRS = "stamp", "repairs"
 TOP_GONE = "top_gone"  # the API's code: the synced folder is removed, or its share has ended
@@ -218,7 +214,7 @@ class Api:
             pass
         return found
 
-    async def _stamped(self, route: str, request: Any, answer: type[T], *fields: object) -> T:
+    async def _stamped[T](self, route: str, request: Any, answer: type[T], *fields: object) -> T:
         """The commit also makes durable what the caller has noted about its request (D4)."""
         last = self._state.setting(STAMP, Stamp, Stamp("", 0, 0))
         stamp = replace(last, number=last.number + 1 + self._gap)
@@ -233,7 +229,7 @@ class Api:
         self._state.set_setting(STAMP, replace(stamp, seen=stamp.number, gaps=()))
         return found
 
-    async def _call(self, route: str, request: object, answer: type[T]) -> T:
+    async def _call[T](self, route: str, request: object, answer: type[T]) -> T:
         body = msgspec.msgpack.encode(request)
         try:
             data = await self._transport.send("POST", f"/sync/{route}", body)
@@ -255,7 +251,7 @@ def _upload(id: str) -> str:
     return f"/files/upload/{id}"
 
 
-def _decoded(decode: Any, data: bytes, kind: type[T]) -> T:
+def _decoded[T](decode: Any, data: bytes, kind: type[T]) -> T:
     try:
         found: T = decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -263,7 +259,7 @@ def _decoded(decode: Any, data: bytes, kind: type[T]) -> T:
     return found
 
 
-def _counted(found: list[T], least: int, most: int) -> list[T]:
+def _counted[T](found: list[T], least: int, most: int) -> list[T]:
     if not least <= len(found) <= most:
         raise nonsense(f"{len(found)} results for {most} requests")
     return found

@@ -7,8 +7,6 @@ long as the path stays excluded or the rule stays in the ignore file.
 outlives the database. Ids and keys count only in the database, and not after a restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from posixpath import basename
 

@@ -4,8 +4,6 @@ A device tells the gateway the ids of the files before it removes them. Another 
 removals wait, asks for them. Without an answer it goes on waiting for the user.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ an identity at the cluster, which the masters pass to the copy (D12). A synced f
 by its time, size and sum. The records then name the copy, so the planner sees an ordinary rename.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 

@@ -9,8 +9,6 @@ nothing from it. It makes way once its move has arrived. It does so earlier if t
 be waiting for that name, as after a swap.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Container, Iterable, Mapping
 from posixpath import splitext

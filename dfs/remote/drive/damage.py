@@ -7,8 +7,6 @@ Undoing rewrites the records of what was synced, in one commit. The planner then
 the spoiled files like any others, through the trash, also after a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from typing import NamedTuple

@@ -12,8 +12,6 @@ New files that may be the old one become as private as that (D11). A file that t
 engine's folder was not saved either (D17).
 """
 
-from __future__ import annotations
-
 from functools import cache
 from posixpath import splitext
 

@@ -4,12 +4,9 @@ No plain name, byte or sum is sent. A sum is computed here, from a download. A n
 decrypt is given as `names.FOREIGN` and the cluster's name, which no local file can have (E4).
 """
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -34,8 +31,6 @@ from dfs.remote.sync_protocol.messages import (
     Result,
 )
 
-N = TypeVar("N", Node, "Node | None")
-
 
 def plain_name(key: Key, stored: bytes) -> bytes:
     return key.names.decrypt(stored) or FOREIGN + stored
@@ -45,7 +40,7 @@ def stored_name(key: Key, name: bytes) -> bytes:
     return name.removeprefix(FOREIGN) if name.startswith(FOREIGN) else key.names.encrypt(name)
 
 
-def _plain_node(node: N) -> N:
+def _plain_node[N: (Node, Node | None)](node: N) -> N:
     if node is None or node.kind != "file":
         return node
     return replace(node, size_bytes=contents.plain_size(node.size_bytes))

@@ -7,8 +7,6 @@ a *check* for each piece: the SHA-256 of the file's header and of the sum up to 
 What an earlier process has left counts only as far as these agree.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from contextlib import closing

@@ -7,8 +7,6 @@ If the cluster or the device was restored, the client forgets what was synced an
 new folder: it joins equal files, copies missing ones, and keeps both of the rest (D7).
 """
 
-from __future__ import annotations
-
 import math
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterable, Sequence

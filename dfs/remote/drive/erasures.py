@@ -4,8 +4,6 @@ The gateway is asked about each file that arrives in the trash, and at each revi
 mark that changes with every erasure, and only then is it asked about all files again.
 """
 
-from __future__ import annotations
-
 from dfs.remote.drive.api import Api
 from dfs.remote.drive.state import State
 from dfs.remote.drive.trash import Trash

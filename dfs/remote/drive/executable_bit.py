@@ -5,8 +5,6 @@ so the planner sees an ordinary chmod. Bits that merely differ cause nothing: a 
 none, and only a file's owner can change it at the cluster.
 """
 
-from __future__ import annotations
-
 import stat
 
 from msgspec.structs import replace

@@ -5,13 +5,10 @@ name in the first round after that has ended. Folders are renamed last, since th
 paths.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from dfs.errors import Code, Failure
 from dfs.remote.drive import reading, steps
@@ -28,8 +25,6 @@ from dfs.remote.drive.steps import Compare, Download, Merge, Step, Upload
 from dfs.remote.drive.transfers import Advance, Staged, Transfers, upload_key
 from dfs.remote.sync_protocol import messages
 from dfs.remote.sync_protocol.messages import DATA_MAX_BYTES, SMALL_BYTES
-
-S = TypeVar("S", bound=Step)
 
 BATCH = 500  # steps; the next batch is prepared while other devices fetch this one
 _Fetching = Download | Merge | Compare
@@ -225,7 +220,7 @@ def _urgency(step: Step) -> int:
     return -1 if isinstance(step, steps.MakeFolder) else 0
 
 
-def _batches(small: Iterable[S]) -> Iterator[list[S]]:
+def _batches[S: Step](small: Iterable[S]) -> Iterator[list[S]]:
     batch, size_bytes = list[S](), 0
     for step in small:
         size_bytes += size_of(step) + ENTRY_BYTES

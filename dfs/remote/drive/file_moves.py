@@ -11,11 +11,9 @@ moved it follows, and the record of what was synced goes with it. Its bytes are 
 What cannot be moved is left to the planner, which sees a removal and a new file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cached_property
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,7 +24,6 @@ from dfs.remote.drive.nodes import LOCAL, REMOTE, SIDES, Local, Place, Remote, S
 from dfs.remote.drive.state import State
 from dfs.remote.drive.steps import Agree, At, Step, Wait
 
-N = TypeVar("N", bound=Local | Remote)
 Node = Local | Remote
 ForFiles = Callable[[At, Local | None, Remote | None, Synced | None], list[Step]]
 
@@ -87,7 +84,7 @@ class _Move(NamedTuple):
         return self.new[self.leader].at
 
 
-def file_or_none(node: N | None) -> N | None:
+def file_or_none[N: Local | Remote](node: N | None) -> N | None:
     return None if node is None or node.key else node
 
 

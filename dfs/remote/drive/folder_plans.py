@@ -5,8 +5,6 @@ is gone on one side is removed on the other once it is empty there. If anything 
 it is made again. If it was moved on the other side, it comes back whole.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Container
 

@@ -8,8 +8,6 @@ more, since its new name may follow there (D5).
 A catch-up always ends with a stamped request, so the stamp covers all that the tree has (D7).
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from itertools import islice
 

@@ -4,8 +4,6 @@ A rule that silently matches nothing uploads what it should keep here. So a file
 in doubt is refused, and paths may be written as in a shell of any system.
 """
 
-from __future__ import annotations
-
 import re
 
 from dfs.config import text_file

@@ -6,8 +6,6 @@ private file is missing, every new one becomes as private. The steps are recorde
 or removal of the same plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import reduce
 

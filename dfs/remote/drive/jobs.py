@@ -5,17 +5,13 @@ that round then uses. So rounds stay short, and never overlap. A job that a roun
 is no longer needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
 from dfs.errors import Failure
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -42,7 +38,7 @@ class Jobs:
     def __len__(self) -> int:
         return len(self._jobs)
 
-    def result(self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T | None:
+    def result[T](self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T | None:
         """Return the result, or raise the error, once. Until then start the work; return None."""
         job = self._jobs.get(key)
         if job is None:

@@ -7,8 +7,6 @@ The table `private_here` has inode and birth time of each. Older databases get i
 opened.
 """
 
-from __future__ import annotations
-
 import sqlite3
 
 from dfs.remote.drive.nodes import Place

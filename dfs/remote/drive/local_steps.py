@@ -5,8 +5,6 @@ No file is overwritten or unlinked: it is exchanged with its replacement, or mov
 synced after the folder has been synced again (D4).
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import stat

@@ -5,19 +5,14 @@ proxy may hold its lines back. So after a `watch` has failed, `wait` is used for
 doubles with each failure in a row. A change arrives at once either way.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable
 from contextlib import aclosing
-from typing import TypeVar
 
 from dfs.errors import Code, Failure
 from dfs.remote.drive.api import Api
 from dfs.remote.drive.seams import Clock
 from dfs.remote.sync_protocol.messages import WAIT_MAX_S, Waited
 from dfs.tasks import backoff
-
-T = TypeVar("T")
 
 WAIT_S = WAIT_MAX_S + 15  # after which a connection is taken for dead
 FALLBACK_S, FALLBACK_MAX_S = 30.0, 3600.0
@@ -49,7 +44,7 @@ class LongPoll:
             if failure.code is not Code.ERRNO:
                 raise
 
-    async def _in_time(self, answer: Awaitable[T]) -> T:
+    async def _in_time[T](self, answer: Awaitable[T]) -> T:
         with self._clock.move_on_after(WAIT_S):
             return await answer
         raise Failure(Code.TIMEOUT, f"the gateway has been silent for {WAIT_S} s")

@@ -12,8 +12,6 @@ or confirmed change does not count again. Doubtful changes never cause a hold, b
 hold ends when nothing is left to hold.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 

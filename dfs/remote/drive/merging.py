@@ -4,8 +4,6 @@ Edits merge only if an unchanged line is between them, or if they are the same. 
 is None, and both versions are kept.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from difflib import SequenceMatcher
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A name that does not fit is skipped, never changed (D10). One that the file syst
 needs no rule here: nothing that the client does replaces a name.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import unicodedata

@@ -1,11 +1,9 @@
-"""The records of the client's database (`dfs.remote.drive.state`). Each is stored as a msgpack array.
+"""The records of the client's database (`dfs.remote.drive.state`). Each is a msgpack array.
 
 A folder has a *key* on each side: its id in the cluster, and a number that the scanner gives it
 here. A file has the key 0. A node with a `problem` is *unknown*: it is not synced, and causes
 nothing on the other side (D5).
 """
-
-from __future__ import annotations
 
 import stat
 from typing import Final, NewType

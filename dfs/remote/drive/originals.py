@@ -3,8 +3,6 @@
 Only the same folder is searched. A copy from elsewhere is protected by its local mode.
 """
 
-from __future__ import annotations
-
 from posixpath import splitext
 
 from dfs.remote.drive import reading

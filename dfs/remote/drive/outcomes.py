@@ -4,8 +4,6 @@ A step that finds a file changed is planned anew, and is another step then. So o
 fails twice is reported and delayed.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Sequence

@@ -13,11 +13,9 @@ files, and `dfs.remote.drive.folder_plans` about folders.
     moved on both sides                      the cluster's move wins
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from functools import cached_property
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dfs.remote.crypt.marks import FOREIGN_NAME, LONG_NAME
 from dfs.remote.drive import steps
@@ -42,7 +40,6 @@ from dfs.remote.drive.state import State
 from dfs.remote.drive.steps import Agree, At, Step, Wait
 from dfs.remote.sync_protocol.messages import SMALL_BYTES
 
-N = TypeVar("N", bound=Local | Remote)
 Node = Local | Remote
 ONLY_HERE = "it is excluded, but the cluster lacks this version: `include` it, or use .dfsignore"
 

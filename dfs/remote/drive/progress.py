@@ -4,8 +4,6 @@ A large file stays in the plan until it has its name. Its finished pieces count 
 do the bytes of requests that are under way: on a slow link one piece takes many seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from dfs.remote.drive.executor import size_of

@@ -1,7 +1,5 @@
 """Reads one version of a local file: its stat is the same before and after (D3)."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ What a batch sends is durable here, and noted, before it leaves. If its answer i
 recognizes the client's own changes by these notes (D4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace

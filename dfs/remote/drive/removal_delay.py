@@ -4,8 +4,6 @@ A program that deletes the share's folder may reach its `.dfs` last. Until then 
 who deletes the colleagues' files.
 """
 
-from __future__ import annotations
-
 import math
 
 from dfs.remote.drive.nodes import REMOTE

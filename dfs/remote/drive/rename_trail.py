@@ -4,8 +4,6 @@ A file that is renamed and saved between two scans has neither its name nor its 
 The events say which name it has now. They count only where the inode is not found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from posixpath import basename
 

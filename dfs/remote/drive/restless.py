@@ -5,8 +5,6 @@ stays in the plan until it ends, although the file has a newer version by then. 
 a whole version from time to time (D3), and the status says that it is not the last one.
 """
 
-from __future__ import annotations
-
 from dfs.remote.drive.nodes import EXCLUDED, IGNORED
 from dfs.remote.drive.state import State
 from dfs.remote.drive.steps import At, Step, Upload, Wait

@@ -10,8 +10,6 @@ agree (D8). Any other folder gets a new key. Both names of a renamed file are lo
 even if one is not quiet yet.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Iterable, Mapping

@@ -4,15 +4,11 @@
 between any two calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AbstractContextManager
-from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 import trio
-
-T = TypeVar("T")
 
 OWN = b".dfs"  # the client's directory in the folder
 
@@ -42,7 +38,7 @@ class Env(Protocol):
     @property
     def random(self) -> Random: ...
 
-    async def run_blocking(self, work: Callable[[], T]) -> T: ...
+    async def run_blocking[T](self, work: Callable[[], T]) -> T: ...
 
 
 class Transport(Protocol):

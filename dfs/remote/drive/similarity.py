@@ -3,8 +3,6 @@
 It is a guess, so it may only make the client more careful: it never passes a link on.
 """
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from typing import NamedTuple
 

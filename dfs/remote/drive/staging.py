@@ -6,8 +6,6 @@ random name like all other staged files, so a file that a user may have is never
 An encrypted folder has more parts: the checks of a download, and the ciphertext of an upload.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import zlib

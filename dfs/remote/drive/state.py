@@ -8,11 +8,9 @@ It is SQLite with the application id "dfsd" and the user version 1. Records are 
 `dfs.remote.drive.nodes`. `SCHEMA` has the tables.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import trio
@@ -41,8 +39,6 @@ from dfs.remote.drive.seams import Directory, Name
 from dfs.remote.drive.tables import Table
 from dfs.remote.drive.tree import Tree
 from dfs.remote.sync_protocol.messages import Permissions
-
-T = TypeVar("T")
 
 MAGIC, VERSION = int.from_bytes(b"dfsd", "big"), 1
 SCHEMA = f"""
@@ -152,7 +148,7 @@ class State:
         self._flush()
         return self.run(statement, values)
 
-    def setting(self, key: str, kind: type[T], default: T) -> T:
+    def setting[T](self, key: str, kind: type[T], default: T) -> T:
         row = self.run("SELECT value FROM settings WHERE key=?", (key,)).fetchone()
         return default if row is None else msgspec.msgpack.decode(row[0], type=kind)
 

@@ -1,7 +1,5 @@
 """What a running client says about one folder: `.dfs/status.json`, for `dfs drive status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

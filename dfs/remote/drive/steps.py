@@ -3,8 +3,6 @@
 A step's `side` is the one that it changes.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from dfs.remote.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, Spot, Synced

@@ -8,8 +8,6 @@ scan, the new files of that scan are suspected:
   extension in its folder. Only a full scan goes so far. With events, a rename is seen in time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from posixpath import basename, dirname, splitext

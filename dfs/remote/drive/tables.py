@@ -7,25 +7,20 @@ Invariants: `flush` comes before every commit, and before any other statement re
 this class changes the table. So the cache alters nothing about what is durable, or when.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import msgspec
 from msgspec.msgpack import encode
 
 from dfs.remote.drive.nodes import Place, Spot
 
-R = TypeVar("R")
-
 CACHED_MAX = 4096  # names; with more, the cache begins again
 # After so many names of a folder were cached one by one, it is read whole, up to that many names.
 _WHOLE_UP_TO = {4: 128, 16: 512, 64: 2048}
 
 
-class Table(Generic[R]):
+class Table[R]:
     """`columns` name a row's folder and record. `side`, if any, is the first column of all rows.
 
     `more` returns the columns that follow the record.

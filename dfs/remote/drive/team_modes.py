@@ -6,8 +6,6 @@ closed before anything is put there. Earlier releases made each file private; th
 While such a folder cannot be closed, the team's files stay private.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable
 from contextlib import closing, suppress

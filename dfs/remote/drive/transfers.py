@@ -5,15 +5,13 @@ differences travel (`dfs.remote.sync_protocol.deltas`). If the result has the wr
 travels whole. A transfer waits out a lost connection, and goes on after a restart.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import stat
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
 from contextlib import closing, nullcontext, suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dfs.errors import Failure
 from dfs.remote.drive import reading
@@ -31,8 +29,6 @@ from dfs.remote.sync_protocol import deltas, messages
 from dfs.remote.sync_protocol.deltas import Part, Span
 from dfs.remote.sync_protocol.messages import DATA_MAX_BYTES, ITEMS_MAX, SMALL_BYTES
 from dfs.tasks import backoff
-
-T = TypeVar("T")
 
 UPLOADS = "uploads"
 UNMATCHED_MAX_BYTES = 128 << 20  # of runs, beyond which a file without any match travels whole
@@ -298,7 +294,7 @@ class Transfers:
                 theirs += deltas.parts_of(table, run.offset)
         return found + (deltas.match(theirs, ours) if is_upload else deltas.match(ours, theirs))[0]
 
-    async def patiently(self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
+    async def patiently[T](self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
         clock = self.env.clock
         until_s = clock.monotonic() + PATIENCE_S
         failures = 0

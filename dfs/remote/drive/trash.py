@@ -9,8 +9,6 @@ Files stay for `KEPT_NS`, as long as they take less than a tenth of the free spa
 cluster erases them (`dfs.remote.drive.erasures`).
 """
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Callable, Collection, Iterator

@@ -7,24 +7,19 @@ Neither a scan nor the feed sees all names at one moment, so absence is not yet 
 - A folder is `incomplete` until it has been listed. Its subfolders become incomplete then.
 """
 
-from __future__ import annotations
-
 import math
 import sqlite3
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
 
 import msgspec
 
 from dfs.remote.drive.nodes import Local, Place, Remote
 from dfs.remote.drive.tables import Table
 
-N = TypeVar("N", Local, Remote)
-
 NOT_LOOKED = math.inf  # in `unsure`: the client itself has changed the name
 
 
-class Tree(Generic[N]):
+class Tree[N: (Local, Remote)]:
     """`unsure` and `detached` say since when, by the observer's own measure.
 
     `changed` is called with each place that changes, and `moved` with the key of each folder that

@@ -8,8 +8,6 @@ A request that a rate limit has refused had no effect. It is repeated until none
 requests has been admitted for `SILENCE_S`, since the others may take all turns for a long time.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import math
@@ -19,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from http.client import HTTPException
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 from urllib.parse import quote, urlencode, urlsplit
 
 import trio
@@ -33,7 +31,6 @@ from dfs.remote.rest import errors
 from dfs.remote.rest.connections import Connector
 from dfs.tasks import backoff
 
-T = TypeVar("T")
 Query = Mapping[str, str | bytes | int | list[bytes]]
 Pace = Callable[[int], None]  # is called with the length of a block, in a worker thread
 
@@ -170,7 +167,7 @@ class RestClient:
         while self._idle:
             self._idle.pop().close()
 
-    async def _repeat(self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
+    async def _repeat[T](self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
         began_s = trio.current_time()
         deadline = began_s + self._retry_for_s
         failures = 0
@@ -304,5 +301,5 @@ class Download:
                 connection.close()
 
 
-async def _in_thread(work: Callable[..., T], *arguments: object) -> T:
+async def _in_thread[T](work: Callable[..., T], *arguments: object) -> T:
     return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True)

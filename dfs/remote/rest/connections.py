@@ -5,8 +5,6 @@ Trusted are the operating system's authorities, those of `SSL_CERT_FILE`, and th
 `CONFIG/authorities/HOST_PORT`. So it also holds for a client that the system starts.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Converts the gateway's refusals and the network's errors to `Failure`, with an errno."""
 
-from __future__ import annotations
-
 import errno
 import json
 import ssl

@@ -1,1 +1,1 @@
-"""What the sync client (`dfs.remote.drive`) and the web gateway share: their messages, and deltas."""
+"""What the sync client (`dfs.remote.drive`) and the web gateway share: messages and deltas."""

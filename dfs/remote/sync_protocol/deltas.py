@@ -9,8 +9,6 @@ A *table* has, for each segment or run, its length (32 bits) and its xxh3 (64 bi
 Checksums only save traffic. The *sum*, the SHA-256 of all bytes, decides whether a copy is right.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Iterable, Iterator

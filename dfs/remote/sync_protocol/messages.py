@@ -9,8 +9,6 @@ Every request names its `top`, the folder that is synced. A folder that is not b
 exist for the request. So nothing is changed in a folder that somebody has just moved away.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
@@ -202,7 +200,7 @@ class Fetched(Struct):
 
 
 class Ranges(Struct):
-    """`read` answers the bytes of these ranges, and `segments` their tables (`dfs.remote.sync_protocol.deltas`).
+    """`read` answers the bytes of these ranges, and `segments` their tables (see `deltas`).
 
     `outline` takes no ranges, and answers `Outlined`.
     """

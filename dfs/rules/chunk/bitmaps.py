@@ -1,7 +1,5 @@
 """Sets of a chunk's blocks, as integers: bit i stands for block i."""
 
-from __future__ import annotations
-
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 
 ALL_BLOCKS = (1 << BLOCKS_PER_CHUNK) - 1

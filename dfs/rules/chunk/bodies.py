@@ -34,8 +34,6 @@ Labels are written last, after the body was synced and read back. A recovery tru
 one.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from bisect import bisect_left

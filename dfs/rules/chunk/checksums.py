@@ -5,8 +5,6 @@ In packed form, checksums have 8 bytes each, big-endian, in order. The writer co
 from its own memory, and every receiver verifies them.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ pin it. pyeclib's own headers are not stored: they depend only on the code and t
 pyeclib holds the GIL, so it gets at most one block of each piece at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 

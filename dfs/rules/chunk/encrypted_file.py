@@ -13,8 +13,6 @@ would reuse its key stream. The checksum table is encrypted too, since a checksu
 short secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext, algorithms, modes

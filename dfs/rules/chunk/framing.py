@@ -6,8 +6,6 @@ compresses, and the better it does, the larger are its frames. Such frames also 
 for their size. The aim is that frames take less than a tenth more space than whole segments.
 """
 
-from __future__ import annotations
-
 from compression import zstd
 
 from dfs.rules.chunk import segments

@@ -4,8 +4,6 @@ A chunk of a file has a plain number. Two high bits mark the chunks that hold pa
 be mistaken for a pack in a recovery, whatever it contains.
 """
 
-from __future__ import annotations
-
 BODY = 1 << 62  # a whole body of a pack, replicated like any chunk
 PIECE = 1 << 61  # one piece of an erasure-coded body, with one replica
 FILES_END = PIECE  # the handles of files' chunks are lower

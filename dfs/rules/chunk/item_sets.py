@@ -4,8 +4,6 @@ Stored and sent, it is a sequence of ranges: the first item and the last one, ea
 number of 16 bits. Chunks mostly use long runs of items, so that is short.
 """
 
-from __future__ import annotations
-
 import struct
 
 from dfs.errors import Code, Failure

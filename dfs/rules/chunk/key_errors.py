@@ -4,8 +4,6 @@ For packs, and in a reader's final error, the `detail` says it. For replicas the
 their `detail` names the server.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import KEY_MISSING, KEY_WITHHELD, Code, Failure

@@ -5,8 +5,6 @@ loses something. It is lost if one disk fails, and all others before that one is
 losses a year. They add up, which overstates the risk of sets that overlap.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

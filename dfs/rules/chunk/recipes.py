@@ -10,12 +10,10 @@ is an item of a pack itself. Its format, big-endian:
     1   number of packs
     4   number of segments
     …   the blocks with data: a bitmap with one bit for each block, rounded up to whole bytes
-    …   the writer's checksum of each block, as in `dfs.rules.chunk.checksums`; for a hole that of zeros
+    …   the writer's checksum of each block, as in `checksums`; for a hole that of zeros
     …   the numbers of the packs, 8 bytes each
     …   for each segment: 32 fingerprint, 4 length, 1 place in the list of packs, 2 item
 """
-
-from __future__ import annotations
 
 import struct
 from bisect import bisect_right

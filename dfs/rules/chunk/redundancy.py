@@ -4,8 +4,6 @@ A chunk has whole copies, with two exceptions. A packed chunk has none. A piece 
 pack has one replica, and is judged together with the other pieces (`master.packs.rebuilding`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 PIECES_MAX = 16

@@ -21,8 +21,6 @@ bytes. With a key, borders and hooks depend on it, too, so that they do not show
 are stored.
 """
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import hmac

@@ -9,8 +9,6 @@ The HMAC's key is derived from a cluster key, the credential's number, and the m
 id, since handles may repeat after a recovery. So a token is useless with any other credential.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable, Iterable
 

@@ -5,8 +5,6 @@ that is cheap. Any other file must have no stretch of random bytes. The work for
 bounded by the sample and by `INFLATED_MAX_BYTES`.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

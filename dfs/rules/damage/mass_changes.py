@@ -5,8 +5,6 @@ what has become of each document's contents (`formats`). A name alone counts onl
 ending of ransomware. The leader and the sync client both judge by this module.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

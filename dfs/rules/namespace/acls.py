@@ -6,8 +6,6 @@ Entries are in the order of their tags. Invariant: the mode and the list of an i
 mask or group, others). A list that says no more than a mode is not stored.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from typing import NamedTuple

@@ -6,8 +6,6 @@ the reason). The checks are those of Linux (setattr_prepare, vfs_truncate, vfs_u
 time after a read is reported separately (`messages.metadata.ReportAccess`).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

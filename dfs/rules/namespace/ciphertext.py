@@ -8,8 +8,6 @@ The flag follows from the name alone, so it is right in every copy of a tree. Di
 their names before level 22 get it from the leader, which renames them to the same name.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 import stat

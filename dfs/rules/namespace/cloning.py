@@ -4,8 +4,6 @@ After that two extents refer to one chunk. Before a client writes to either file
 chunk of its own (copy-on-write). So neither file shows changes of the other.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES

@@ -9,8 +9,6 @@ chunks (`attributes.commit_write`). Until then the row is the file. If the clien
 commit, the data in the chunks does not count.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.layout import CONTENTS_MAX_BYTES, FILE_MAX_BYTES

@@ -7,8 +7,6 @@ Invariant: a copy that keeps permissions gives no group more than the original d
 of a file with an ACL are its mask, so the mode is never copied without the ACL.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Mapping
 from typing import NamedTuple

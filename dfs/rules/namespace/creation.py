@@ -4,8 +4,6 @@ The checks have the same order as in Linux (filename_create, may_create), becaus
 error comes first: search permission for the parent, EEXIST, a removed parent, write permission.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -5,8 +5,6 @@ entries, its times and its cookie counter. Each function costs the same for any 
 directory.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """How an end-to-end encrypted folder and its names are recognized without a key. Pure."""
 
-from __future__ import annotations
-
 import re
 
 MARK = b"user.dfs.encrypted"  # an extended attribute of the top folder

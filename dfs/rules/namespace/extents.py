@@ -33,8 +33,6 @@ it. Nor may the masters' part change before all of them know the new rule: maste
 would make different rows of one log entry.
 """
 
-from __future__ import annotations
-
 import errno
 from itertools import islice
 

@@ -5,8 +5,6 @@ is already open for writing when a flag is set can still be written, as far as t
 masters.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Protocol
 

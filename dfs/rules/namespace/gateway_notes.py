@@ -3,8 +3,6 @@
 They are an extended attribute of `/.dfs-s3`: a JSON array of [code, sentence].
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.layout import ROOT_INODE

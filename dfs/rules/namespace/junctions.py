@@ -6,8 +6,6 @@ EREMOTE, so it never looks empty (S5). It can be renamed, but like a mount point
 removed or replaced by a system call.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.messages.common import Attributes, Credentials, Done

@@ -5,8 +5,6 @@ ranges that touch are merged. Pure. Locks are tuples, in the order of kind and s
 masters send them in this form.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from operator import attrgetter

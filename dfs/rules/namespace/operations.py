@@ -1,7 +1,5 @@
 """Maps each operation of the namespace to the function that implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

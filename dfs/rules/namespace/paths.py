@@ -1,7 +1,5 @@
 """Splits and joins the cluster's paths, which are bytes. Pure."""
 
-from __future__ import annotations
-
 HIDDEN = b".dfs-s3"  # names that begin like this are reserved, in every directory
 
 

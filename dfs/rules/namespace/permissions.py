@@ -4,8 +4,6 @@ uid 0 stands for all capabilities of Linux (CAP_DAC_OVERRIDE, CAP_FOWNER, CAP_CH
 CAP_MKNOD, CAP_SYS_ADMIN). The operations decide which permissions they need.
 """
 
-from __future__ import annotations
-
 import stat
 from typing import Protocol
 

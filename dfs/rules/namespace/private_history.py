@@ -10,8 +10,6 @@ user who has lost it. With `ALWAYS`, snapshots also show the directory as closed
 names only later losses to others.
 """
 
-from __future__ import annotations
-
 from dfs.rules.namespace.records import TIME_MAX_NS, decode_blob, key
 from dfs.rules.namespace.tables import XATTRS, Readable
 

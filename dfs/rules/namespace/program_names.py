@@ -7,8 +7,6 @@ down a document's key, and a restore leaves journals in the trash.
 The masters apply `Role.TEMPORARY` to their log. So a change of its names needs a level (C7).
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable

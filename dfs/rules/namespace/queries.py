@@ -4,8 +4,6 @@ Errors are a `Failure` with the errno of the corresponding system call. Permissi
 by queries with a caller. For the others the client's kernel has checked them.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from itertools import islice

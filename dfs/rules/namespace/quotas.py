@@ -11,8 +11,6 @@ its last name is removed. Programs may still have it open then, but `du` does no
 `master.state.quotas.quota_rules` decides how much is allowed.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Refuses changes of snapshots. Clients and the leader check this before they read any row."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.messages.operations import CloneChunks, MakeLink, Operation

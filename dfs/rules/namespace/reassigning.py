@@ -5,8 +5,6 @@ a quota of its own keeps it, and is not entered. `master.state.quotas.quota_move
 do not show: the limits of quotas, volumes and holds.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import Counter

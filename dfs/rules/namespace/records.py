@@ -21,8 +21,6 @@ A name in a directory keeps its cookie as long as it exists, whatever inode it l
 come from a counter of the directory that only rises. `.` is 1 and `..` is 2.
 """
 
-from __future__ import annotations
-
 import stat
 import struct
 from collections.abc import Sequence

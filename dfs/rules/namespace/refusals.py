@@ -4,8 +4,6 @@ Their sentences are part of stored answers, and so of the replicated state. They
 the C library or locale of a master, so `os.strerror` cannot be used.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

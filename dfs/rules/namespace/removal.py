@@ -5,8 +5,6 @@ size of the file. `free` removes the rows in bounded steps, once nobody can reac
 more.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

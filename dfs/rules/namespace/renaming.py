@@ -3,8 +3,6 @@
 A replaced name keeps its cookie, so a listing at the same time contains it exactly once.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

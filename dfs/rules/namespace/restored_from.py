@@ -4,8 +4,6 @@ The extended attribute has the number of the directory (64 bits), and 8 bytes of
 number and the name. For earlier contents these are their file, and the empty name.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from dfs.rules.namespace.records import key

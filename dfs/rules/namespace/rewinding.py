@@ -1,7 +1,5 @@
 """The rules on which the leader and the client of a rewind have to agree. Pure."""
 
-from __future__ import annotations
-
 from dfs.messages.common import Credentials
 from dfs.rules.namespace.permissions import EXECUTE, READ, Owned, may, owns
 

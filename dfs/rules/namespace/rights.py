@@ -4,8 +4,6 @@ A client maps each caller before it answers a change, and the masters only verif
 use these functions, so the masters never refuse what an unmodified client has answered.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -8,8 +8,6 @@ There is one object for each inode, so an operation that meets a directory twice
 rule that changes an inode calls `changed`.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ are a save, so names and times decide. The masters apply these rules to mounts a
 names.
 """
 
-from __future__ import annotations
-
 from posixpath import splitext
 
 from dfs.rules.namespace.program_names import is_derived

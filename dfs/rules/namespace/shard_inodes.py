@@ -11,8 +11,6 @@ come from the same counter, so they name their shard, too. Every shard has an in
 snapshots. These numbers mean those of shard 0 to whoever uses several shards.
 """
 
-from __future__ import annotations
-
 from dfs.layout import LAST_SHARD, RECOVERY_JUMP, ROOT_INODE
 from dfs.rules.namespace.snapshot_inodes import INODE_END
 

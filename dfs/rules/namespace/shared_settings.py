@@ -4,8 +4,6 @@ Masters report checksums of these terms (`master.shards.status`), and `dfs shard
 equal (`dfs.admin.shard_settings`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 

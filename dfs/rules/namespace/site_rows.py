@@ -11,8 +11,6 @@ of an inode has zeros there. An inode that travels has its access time, but no c
 that. All functions are pure.
 """
 
-from __future__ import annotations
-
 import stat
 import struct
 

@@ -11,8 +11,6 @@ So `SNAPSHOTS` is `/.snapshots`, and `listing_of` gives the `.snapshots` of any 
 take the slots in turn, so a slot is used again only after `SLOTS` other snapshots.
 """
 
-from __future__ import annotations
-
 from dfs.layout import ROOT_INODE
 
 NAME = b".snapshots"

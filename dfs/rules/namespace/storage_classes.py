@@ -11,8 +11,6 @@ A file that idleness has moved has a *home class*, to which it may return. It lo
 somebody gives it a class, or a name in a directory with a key that the home lacks.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -5,8 +5,6 @@ atomicity, durability and snapshots. `dfs.rules.namespace.records` describes key
 storage that has only some rows may raise an error for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

@@ -10,8 +10,6 @@ A name has at most 255 bytes, and a value 64 KiB. An inode has at most 64 KiB of
 listxattr(2) can return) and 1 MiB of values; more fail with ENOSPC.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -1,7 +1,5 @@
 """Parses and resolves addresses: `IPv4:port`, `[IPv6]:port` and `hostname:port`."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

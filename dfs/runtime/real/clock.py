@@ -1,7 +1,5 @@
 """The machine's clocks and trio's timers."""
 
-from __future__ import annotations
-
 import math
 import time
 from contextlib import AbstractContextManager

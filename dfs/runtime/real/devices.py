@@ -7,8 +7,6 @@ A name is the part of `DiskSpace.file_system` after the colon:
     zfs-POOL      all datasets of a ZFS pool. It has no counters.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import uuid

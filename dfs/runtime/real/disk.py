@@ -8,8 +8,6 @@ process dies in the middle; the next `write_file` of that path overwrites it.
 configuration key `debug_sync_delay_ms` show which operations wait for a slow disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

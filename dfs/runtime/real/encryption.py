@@ -7,8 +7,6 @@ systems), the answer is "unknown". Encryption by the disk itself, or by the host
 machine, cannot be seen.
 """
 
-from __future__ import annotations
-
 import os
 
 from dfs.runtime.disk import ENCRYPTED, IN_THE_CLEAR, NO_SWAP, UNKNOWN, Encryption

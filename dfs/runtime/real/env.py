@@ -1,7 +1,5 @@
 """`RealEnv`: the environment of a node that is a real process."""
 
-from __future__ import annotations
-
 import logging
 import os
 import random
@@ -9,7 +7,7 @@ import secrets
 import threading
 from collections.abc import Awaitable, Callable
 from functools import cached_property
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import outcome
 import trio
@@ -23,7 +21,6 @@ from dfs.runtime.real.usage import usage_of_this_process
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LANE_LIMIT = 8
 FATAL_EXIT_CODE = 70  # EX_SOFTWARE
@@ -47,7 +44,7 @@ class RealRandom:
     def randrange(self, stop: int) -> int:
         return self._source.randrange(stop)
 
-    def shuffled(self, items: list[T]) -> list[T]:
+    def shuffled[T](self, items: list[T]) -> list[T]:
         copy = list(items)
         self._source.shuffle(copy)
         return copy
@@ -93,18 +90,18 @@ class RealEnv:
     def random(self) -> RealRandom:
         return self._random
 
-    async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_blocking[T](self, work: Callable[[], T], lane: str = "") -> T:
         """Run in a worker thread, at most `lane_limit` at a time per lane and event loop."""
         return await trio.to_thread.run_sync(work, limiter=self._limiter(lane))
 
-    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+    async def run_short[T](self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
         job = start_job(work)
         if not job.wait(block_s):
             with trio.CancelScope(shield=True):
                 await self.run_blocking(job.wait, lane)
         return job.result()
 
-    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_abandonable[T](self, work: Callable[[], T], lane: str = "") -> T:
         limiter = self._limiter(lane)
         return await trio.to_thread.run_sync(work, limiter=limiter, abandon_on_cancel=True)
 

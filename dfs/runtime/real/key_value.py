@@ -14,8 +14,6 @@ verifier reads short files to find out. `verify_file` lets it read any file. Key
 bytes, which are LMDB's limits. The simulated store has the same ones.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

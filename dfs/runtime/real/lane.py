@@ -3,11 +3,9 @@
 This module owns the socket pair, and closes it only when the thread no longer uses it.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from dfs.runtime.network import Stream
 from dfs.runtime.real.network import RealStream
@@ -35,10 +33,7 @@ class Thread(Protocol):
     def activity(self) -> int: ...
 
 
-T = TypeVar("T", bound=Thread)
-
-
-class CompiledLane(RealStream, Generic[T]):
+class CompiledLane[T: Thread](RealStream):
     """A `Lane`: Python's end of the socket pair."""
 
     def __init__(self, thread: T, peer: str, ours: socket.socket, threads: socket.socket) -> None:
@@ -63,7 +58,7 @@ class CompiledLane(RealStream, Generic[T]):
         super().close()
 
 
-def open_compiled(
+def open_compiled[T: Thread](
     make_thread: Callable[[Link], T], stream: Stream, received: bytes
 ) -> CompiledLane[T] | None:
     """With its first argument bound, this is an `OpenLane`."""

@@ -10,8 +10,6 @@ other files than the rest of the system (PrivateTmp=, ProtectHome=). Nobody woul
 A file whose path dfs has chosen (`dfs.runtime.real.own_log`) is also rotated here.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 

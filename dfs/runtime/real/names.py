@@ -1,7 +1,5 @@
 """Looks names up and makes them durable, without taking an error for an answer."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -6,8 +6,6 @@ A name may have several addresses. A listener listens on all of them. A client t
 another. Each gets a short head start before the next one is tried, too. The first connection wins.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

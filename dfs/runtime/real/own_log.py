@@ -4,8 +4,6 @@ Nobody else may know of these, so nobody else rotates them. A file that an opera
 left alone. The mark is in the environment, which a process's children inherit with its log.
 """
 
-from __future__ import annotations
-
 import os
 
 FULL_BYTES = 64 << 20

@@ -6,8 +6,6 @@ owner, but only where root must have put the directory, and gives that owner the
 Invariant: the mode of a directory that has other contents is never changed.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

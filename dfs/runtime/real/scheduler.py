@@ -15,8 +15,6 @@ and only with the release of trio for which it was tested. Elsewhere, and in the
 always park, with the same results.
 """
 
-from __future__ import annotations
-
 import math
 import select
 import threading

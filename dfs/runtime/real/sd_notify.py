@@ -6,8 +6,6 @@ The manager names a datagram socket in NOTIFY_SOCKET. Without that variable noth
 message has one or more lines of the form NAME=VALUE.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

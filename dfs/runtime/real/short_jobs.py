@@ -3,23 +3,18 @@
 Invariant: a job never waits for another one. If no thread is idle, a new one is started.
 """
 
-from __future__ import annotations
-
 import contextvars
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import Generic, TypeVar
 
 import outcome
 import trio
 
-T = TypeVar("T")
-
 _FOR_EVER = -1.0
 
 
-class Job(Generic[T]):
+class Job[T]:
     """Work that has been passed to a thread."""
 
     _outcome: outcome.Outcome[T]
@@ -41,7 +36,7 @@ class Job(Generic[T]):
         return self._outcome.unwrap()
 
 
-def start_job(work: Callable[[], T]) -> Job[T]:
+def start_job[T](work: Callable[[], T]) -> Job[T]:
     job: Job[T] = Job()
     trio.lowlevel.start_thread_soon(partial(contextvars.copy_context().run, work), job.end)
     return job

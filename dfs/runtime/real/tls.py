@@ -5,8 +5,6 @@ verifies no certificate: its user compares the fingerprint. It can also decrypt 
 thread, which needs neither the GIL nor the event loop until the payload is complete.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import suppress

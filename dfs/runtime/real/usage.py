@@ -1,7 +1,5 @@
 """The resources that this process uses, from /proc, and its limit of open files."""
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

@@ -4,8 +4,6 @@ It reads chunks without a lease, so no writer waits for it. A file that is writt
 suspect again. Only documents and their successors are read, and never a database.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable, Sequence
 from itertools import islice

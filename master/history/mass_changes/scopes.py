@@ -5,8 +5,6 @@ ends at a folder which only root can change, such as `/home`: a rewind of it wou
 people who have nothing to do with the damage.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ on, its alert grows, also under a new leader. The log gets no file names: no era
 Judging has a budget for each `ROUND_S`, and people take turns. What is not judged waits.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence

@@ -11,8 +11,6 @@ the leadership. A *suspect* is one of these:
 It also notes each person's new files and removed documents, which `evidence` pairs later.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable

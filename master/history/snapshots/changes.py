@@ -8,8 +8,6 @@ One of several shards always takes it. It cannot know whether another shard has 
 snapshot is whole only if all have it (S9).
 """
 
-from __future__ import annotations
-
 import stat
 
 import trio

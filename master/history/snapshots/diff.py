@@ -8,8 +8,6 @@ older snapshot, or under one in between, which may be in deletion. Sweeping move
 snapshots only. So the index is read from the newest snapshot down, and no record is missed.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

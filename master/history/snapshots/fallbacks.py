@@ -5,8 +5,6 @@ have some of the damage. So a schedule's *fallback* is its newest snapshot that 
 old, or else its oldest. It is never evicted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from master.state.snapshots import Record

@@ -5,8 +5,6 @@ Older snapshots may have the same chunks: those below their frontier. So a chunk
 eviction of several snapshots, and of a name in the trash, until it is freed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

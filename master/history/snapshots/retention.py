@@ -14,8 +14,6 @@ They expire by age, too, as do those with an occasion.
 A snapshot that a rewind or an alert protects is never chosen (`master.state.snapshots.occasions`).
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Iterator

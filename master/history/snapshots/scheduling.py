@@ -6,8 +6,6 @@ too, and taking a snapshot does not move them. Then this leader counts the inter
 clock that nobody can set.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.messages.snapshots import Schedule

@@ -7,8 +7,6 @@ Clients cache a snapshot's rows and the list of snapshots under leases. They inv
 before it changes, and a snapshot's rows before it is removed: its chunks may be deleted afterwards.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -1,7 +1,5 @@
 """Computes the figures of snapshots and trash for `dfs status` and metrics, on any master."""
 
-from __future__ import annotations
-
 from dfs.messages.cluster import History
 from dfs.rules.namespace.tables import Tables
 from master.state import snapshots, trash

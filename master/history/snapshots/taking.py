@@ -17,7 +17,7 @@ of all clients:
 4. **Make durable.** Every chunkserver syncs the frozen replicas. Those that may differ are
    resynced. Otherwise a power loss or a broken chain could change the snapshot later. If a server
    has restarted since step 2, it may have lost data. Then the snapshot is dropped and taken again.
-   Servers that count as dead are left out; `chunkserver.writes.snapshot_sync` explains why they can change
+   Servers that count as dead are left out; their `snapshot_sync` explains why they can change
    nothing. Where a size could not be recovered, the chunk gets its next version: the dead client's
    last write may be on only some replicas, and none of them knows that.
 
@@ -26,8 +26,6 @@ The snapshot is hidden until then. A leader drops hidden ones that it is not wor
 A session with a credential cannot prevent a snapshot. It is waited for until it is ended for its
 delay (`master.access.stalls`). If it is slow, so are all sessions of its volume, and new ones wait.
 """
-
-from __future__ import annotations
 
 import errno
 import logging

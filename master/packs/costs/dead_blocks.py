@@ -10,8 +10,6 @@ charged with the borrowed blocks that it would store itself.
 One walk looks at a bounded number of chunks, by handle. The next one goes on behind them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -4,8 +4,6 @@ It goes by the schedules and by the ends of the trash's records. An operator or 
 change those, so an answer can be wrong in both directions. In doubt an extent lasts.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from bisect import bisect_right

@@ -11,8 +11,6 @@ None of this holds for a chunk that has to get or lose a key, or for what an ope
 asks for. A chunk that the walk has missed is taken to last.
 """
 
-from __future__ import annotations
-
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
 from dfs.rules.chunk.handles import HandleSet

@@ -5,8 +5,6 @@ extents, nor for what a pending truncation has cut off. Answers about chunks tha
 remembered. The question does not count as a use of the chunk.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ A file is *hot* in the class that it has, and *cold* for its home class. Its use
 class if it has one, and otherwise for its own.
 """
 
-from __future__ import annotations
-
 import stat
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Counts the uses of a file, so that old ones weigh less. Pure. Times are seconds since 1970."""
 
-from __future__ import annotations
-
 import math
 
 from master.state.packs.idleness import DAY_S

@@ -14,8 +14,6 @@ an average: the table also has each cell's usual share of the bytes, which gives
 that fits. Cells below that leave, and those above stay, while the class is within `LEEWAY`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """A class's counts of the last days: uses, cold uses and the spent budget. Pure. Days are UTC."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.messages.usage import TIER_DAYS

@@ -10,8 +10,6 @@ left of the day's budget. A file that is larger than the share is paid over seve
 never a debt, so no volume can use up the days to come.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping

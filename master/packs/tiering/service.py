@@ -5,8 +5,6 @@ record and the class's ledger in one command. So a new leader neither pays twice
 budget. `master.packs.idleness` moves the files. At a mirror nothing is recorded.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence

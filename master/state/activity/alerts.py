@@ -10,8 +10,6 @@ number of 64 bits. A damaged record counts as absent.
     "alert a", # number    an encoded `Alert`, up to `path`; from level 19 on, up to `owners`
 """
 
-from __future__ import annotations
-
 import errno
 
 from msgspec import msgpack

@@ -14,8 +14,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 A damaged record turns the trail off. It must not stop the masters.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from itertools import islice

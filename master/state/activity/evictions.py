@@ -10,8 +10,6 @@ number of 64 bits:
                                                   name of the last of these snapshots
 """
 
-from __future__ import annotations
-
 import struct
 
 from dfs.errors import quoted

@@ -23,8 +23,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "feed r"                           # how many repairs have changed files; from level 5 on
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from itertools import islice

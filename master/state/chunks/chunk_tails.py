@@ -10,8 +10,6 @@ an old dump can break this. Then `master.state.chunks.chunkmap` answers EIO. A r
 the cut from the chunk's recipe, or from its unpacked replicas (`master.state.packs.pack_recovery`).
 """
 
-from __future__ import annotations
-
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.rules.namespace.records import Extent, key

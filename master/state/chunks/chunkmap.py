@@ -4,8 +4,6 @@ Joins the file's extents with the chunks that they lead to. Pure functions over 
 by the operations and the queries.
 """
 
-from __future__ import annotations
-
 import errno
 from itertools import chain
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The rules of `dfs.rules.namespace` change the file's rows. This module adds what
 know: handles, replicas, the maps of overlays, and whether a chunk was ever written.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import Code, Failure

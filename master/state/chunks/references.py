@@ -9,8 +9,6 @@ Invariants:
 - A map only shrinks, and only while its overlay is neither shared nor frozen, or is dropped whole.
 """
 
-from __future__ import annotations
-
 from dfs.messages.packs import Body
 from dfs.rules.namespace.records import key, key2
 from dfs.rules.namespace.tables import Readable

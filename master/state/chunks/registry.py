@@ -4,8 +4,6 @@ That is its machine, the replicas that it has still to delete, the modes that op
 epochs of its disks.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ServerMode
 from dfs.messages.common import Done

@@ -6,8 +6,6 @@ change is recognized as old. The replicas are resynced before any of them serves
 server has deleted it. A server that joins the set is removed from there.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap

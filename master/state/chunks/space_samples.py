@@ -5,8 +5,6 @@ Records in `settings`, each the byte of its format, 1, and an encoded message:
     "space sample ", # its time in ns    a `SpaceSample`
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Done
 from dfs.messages.usage import SpaceSample
 from dfs.net.rpc.codec import decode_as, encode

@@ -3,8 +3,6 @@
 All answer Done. Wire ids 1462 to 1479. `number` is that of an erasure.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.audit import RecordEvents
 from dfs.messages.common import Done

@@ -1,10 +1,8 @@
-"""Takes erased inodes out of the past (`master.state.snapshots.past`): first their names, then their rows.
+"""Takes erased inodes out of the past (`snapshots.past`): first their names, then their rows.
 
 An inode *goes* if its erasure takes it, and it has no name now. All other inodes read the same in
 every snapshot as before, apart from the counts of the directories that lose names.
 """
-
-from __future__ import annotations
 
 import heapq
 import stat

@@ -3,8 +3,6 @@
 The leader has chosen them some time ago, so each is checked again (X3).
 """
 
-from __future__ import annotations
-
 import stat
 
 from msgspec.structs import replace

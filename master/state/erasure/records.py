@@ -13,8 +13,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 Paths and a person's names are stored only during the stage `REMOVING`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The note is no data of the users. So neither the folder's flags nor a volume's hold protect it.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import ignoring

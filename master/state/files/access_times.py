@@ -1,7 +1,5 @@
 """Applies the access times that clients report. This is no operation and needs no lease."""
 
-from __future__ import annotations
-
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.rules.namespace.records import TIME_MAX_NS

@@ -12,8 +12,6 @@ such a move does not take place, the mover's saves that remove a file of the sou
 and close its past, until the report has expired.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from typing import NamedTuple

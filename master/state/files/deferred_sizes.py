@@ -15,8 +15,6 @@ masters do not know who has written when. Quotas count the new bytes, but do not
 which raises all versions (`recovery`).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

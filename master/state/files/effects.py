@@ -18,8 +18,6 @@ the same step, so they are the same on every master:
     anything                                 an entry in the feed, if that is on (`feed`)
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from itertools import islice

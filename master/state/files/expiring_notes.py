@@ -9,10 +9,7 @@ number of 64 bits:
     "note t", # when, kind, subject    nothing more
 """
 
-from __future__ import annotations
-
 from itertools import islice
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -21,14 +18,12 @@ from dfs.rules.namespace.tables import Tables
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-T = TypeVar("T")
-
 NOTES, BY_TIME = b"note n", b"note t"
 SWEPT_AT_ONCE = 16
 _EXPIRY, _FIELDS = slice(1, 9), slice(9, None)
 
 
-class ExpiringNotes(Generic[T]):
+class ExpiringNotes[T]:
     """The notes of one kind, which is one byte."""
 
     def __init__(self, kind: bytes, fields: type[T], *, lasts_ns: int) -> None:

@@ -11,8 +11,6 @@ Records are in `settings`, and are the byte of their format, 1. `#` is a number 
     "names i", # inode, # directory, name    nothing more
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from dfs.messages.common import Done

@@ -1,7 +1,5 @@
 """Reserves inode numbers and chunk handles for clients, and checks those that operations use."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import Code, Failure

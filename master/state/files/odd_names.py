@@ -4,8 +4,6 @@ The record is "odd names" in `settings`, with the number 1. It exists from the r
 until `master.clients.odd_names` has flagged them.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Done
 from dfs.rules.namespace.tables import XATTRS, Readable, Tables
 from master.state.commands import OddNamesFlagged

@@ -4,8 +4,6 @@ This module removes the entries of `orphans`, of all kinds (see `records.OrphanK
 names orphans that no session has open. Numbers that are no orphans are ignored.
 """
 
-from __future__ import annotations
-
 from dfs.messages.common import Done
 from dfs.rules.namespace import removal
 from dfs.rules.namespace.records import NUMBER_END, key

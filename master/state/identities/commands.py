@@ -1,7 +1,5 @@
 """The commands that assign an identity, and that pass one on where a client knows of a save."""
 
-from __future__ import annotations
-
 import errno
 
 from dfs.messages.common import Done

@@ -12,8 +12,6 @@ Values begin with the byte of their format, 1. `#` is a number of 64 bits:
                 "identity on"                  nothing more; some inode has had an identity
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

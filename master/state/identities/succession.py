@@ -13,8 +13,6 @@ gateway (`Keep`) is never a step of a save. An inode that holds an identity is n
 Of several hard links, only one can be saved over (`Version`).
 """
 
-from __future__ import annotations
-
 import stat
 from typing import NamedTuple
 

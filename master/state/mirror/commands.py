@@ -3,8 +3,6 @@
 `StageRows` and `StageExtent` are in `dfs.messages.mirror`.
 """
 
-from __future__ import annotations
-
 from dfs.messages.mirror import Site
 from dfs.net.rpc.codec import Message
 

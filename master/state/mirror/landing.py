@@ -11,8 +11,6 @@ Half a round can have two directories inside each other. So quotas are unlinked 
 meanwhile, and each counts only its own files. It counts one more, so that none is removed early.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

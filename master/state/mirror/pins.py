@@ -8,8 +8,6 @@ The source gives out a mirror's inode numbers. So pins have numbers that `next_i
 (`dfs.rules.namespace.shard_inodes`). Each uses up a chunk handle, which makes its number unique.
 """
 
-from __future__ import annotations
-
 import errno
 
 from msgspec.structs import replace

@@ -18,8 +18,6 @@ A staged extent refers to its chunk like one of a file. The last two records go 
 last reference.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

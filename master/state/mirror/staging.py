@@ -5,8 +5,6 @@ already is not kept, so all staged rows are changes. The leader has checked that
 possible by itself, and `master.mirror.validation` checks that they fit together.
 """
 
-from __future__ import annotations
-
 import errno
 from itertools import islice
 

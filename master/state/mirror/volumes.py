@@ -5,8 +5,6 @@ after that, since an earlier one may have files that the volume's history must n
 copy is known by its mark, which arrives with the rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dfs.layout import ROOT_INODE

@@ -9,8 +9,6 @@ From level 16 on, a file that is passed on gets a home class. The leader decides
 there (`master.packs.tiering`), and this module checks that they may.
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.errors import Code, Failure

@@ -5,8 +5,6 @@ anybody who may read a file could clone it, and then give its data a weaker code
 From level 9 on it also follows several files that agree (`master.packs.following`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.messages.classes import NEVER

@@ -13,8 +13,6 @@ Records are in `settings`, as in `master.state.packs.pack_rows`:
     "pack f", # 2^63 - pack, # 2^63 - body    a `FoundBody`; the newest come first
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

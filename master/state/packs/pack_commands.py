@@ -4,8 +4,6 @@
 so each command names what it relies on, and is skipped or refused if that has changed.
 """
 
-from __future__ import annotations
-
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, FoundBody, NewBody, PackedChunk
 from dfs.net.rpc.codec import Message

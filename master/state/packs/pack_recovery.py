@@ -4,8 +4,6 @@ They do nothing once the search has ended (`master.state.packs.leftovers`). Only
 packed, so every recipe and every unpacked replica of a chunk has the same bytes, whatever its age.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from msgspec.structs import replace

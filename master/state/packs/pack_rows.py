@@ -16,8 +16,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "pack c"                              see `master.state.packs.storage_classes`
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -8,8 +8,6 @@ Invariants:
 - An overlay gives up its bases only after it uses their packs' items itself.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure

@@ -7,10 +7,6 @@ Records are in `settings`: the key is "pack c" and the number (#), the value the
 1, then a `StorageClass`, encoded as a message. Its last field, `returns`, is left out if None.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 import msgspec
 from msgspec.structs import astuple, replace
 
@@ -27,12 +23,10 @@ from master.state.packs.pack_commands import PutClass
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-M = TypeVar("M", bound=Message)
-
 CLASSES = b"pack c"
 
 
-def decode_row(cls: type[M], value: bytes) -> M:
+def decode_row[M: Message](cls: type[M], value: bytes) -> M:
     """Decode a record that holds a message. Raises Failure(DISK)."""
     try:
         return decode_as(cls, decode_blob(value))

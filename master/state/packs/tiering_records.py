@@ -9,17 +9,11 @@ Records are in `settings`. Each value is the byte of its format, 1, and an encod
 They are statistics, so a damaged one counts as missing. A file's records go with its inode.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from dfs.errors import Failure
 from dfs.net.rpc.codec import Message, decode_as
 from dfs.rules.namespace.records import decode_blob, key
 from dfs.rules.namespace.tables import Readable, Tables
 from master.tables import SETTINGS
-
-M = TypeVar("M", bound=Message)
 
 HEATS, DEMANDS, LEDGERS = b"tier h", b"tier d", b"tier l"
 
@@ -96,7 +90,7 @@ def ledger_of(tables: Readable, storage_class: int) -> Ledger:
     return _find(tables, Ledger, LEDGERS + key(storage_class)) or Ledger()
 
 
-def _find(tables: Readable, cls: type[M], at: bytes) -> M | None:
+def _find[M: Message](tables: Readable, cls: type[M], at: bytes) -> M | None:
     stored = tables.get(SETTINGS, at)
     try:
         return decode_as(cls, decode_blob(stored)) if stored else None

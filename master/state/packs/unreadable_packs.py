@@ -7,8 +7,6 @@ Records are in `settings`: the key is "pack l" and the pack's number (64 bits), 
 of the format, 1, then a `NoteReadCheck`, encoded as a message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dfs.messages.common import Done

@@ -4,8 +4,6 @@
 by that. A quota refuses only if its own use grows, so one above both directories never does.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 

@@ -6,8 +6,6 @@ quota first (`TakeRoom`). A reservation counts as used until the session uses it
 So no operation that was requested after a quota was set can exceed that quota.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import Code, Failure

@@ -14,8 +14,6 @@ transaction. `settle` writes it before anything else reads a quota. The records 
 A quota is removed with the last inode that counts against it, which is the directory itself.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ format, 1. `#` is a number of 64 bits:
     "quota t", # directory    # session, # when it began (ns), one byte: the last `TemporaryStep`
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Iterator

@@ -23,8 +23,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 `_occasions` has further records.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Iterator

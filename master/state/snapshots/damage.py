@@ -1,7 +1,5 @@
 """Finds the snapshots that refer to given chunks, such as those lost in a recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import chain
 

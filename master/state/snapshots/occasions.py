@@ -13,8 +13,6 @@ number of 64 bits. A damaged record counts as absent.
     "snap k", # volume, # number    # when a rewind to that snapshot last began (ns)
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Iterator

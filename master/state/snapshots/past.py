@@ -23,8 +23,6 @@ Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number
     "snap i", # holder, row, # number     the byte of the format
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterator

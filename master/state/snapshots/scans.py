@@ -5,8 +5,6 @@ snapshot never changes. So a request that has passed over many is begun again, a
 where they were.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

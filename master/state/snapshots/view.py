@@ -1,4 +1,4 @@
-"""Shows the rows of snapshots under the inode numbers of `dfs.rules.namespace.snapshot_inodes`. Pure.
+"""Shows the rows of snapshots under the inode numbers of `namespace.snapshot_inodes`. Pure.
 
 Clients see only snapshots that are shown. These rows differ from what was stored:
 

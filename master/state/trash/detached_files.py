@@ -5,8 +5,6 @@ file's lost names, its earlier contents and its identity. Programs go on with th
 is freed when they close it.
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.messages.common import Done

@@ -5,8 +5,6 @@ The leader chooses what goes (`master.history.trash_limits`). From level 3 on no
 without a trace: an evicted name leaves a note, and is counted in `master.state.activity.evictions`.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.messages.common import Done

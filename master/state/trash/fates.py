@@ -15,8 +15,6 @@ number of 64 bits:
     "heir w", # directory, name, NUL, is_directory, # inode   nothing more: it waits at that name
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from itertools import islice

@@ -13,8 +13,6 @@ is removed while it is closed. From then on each of its steps is recorded, as ar
 that have changed since a snapshot, or that go on under another link.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -10,8 +10,6 @@ directory and all below it. What a person removes or replaces by hand is kept fo
 operation says so (`Keep`).
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable
 from itertools import product

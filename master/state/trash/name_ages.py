@@ -10,8 +10,6 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "lost w", # when it was left, # directory, name    nothing; only in the first minute
 """
 
-from __future__ import annotations
-
 import struct
 from itertools import islice
 from typing import NamedTuple

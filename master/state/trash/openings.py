@@ -13,8 +13,6 @@ bits:
                              the length of the ACL in its place, and then the ACL
 """
 
-from __future__ import annotations
-
 import stat
 import struct
 from collections.abc import Iterable, Iterator

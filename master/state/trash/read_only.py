@@ -4,8 +4,6 @@ The leader already opens and leases no such file. This check also stops a client
 without opening it. Changes that a client has answered are not checked: it had the file open.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.messages import operations as ops

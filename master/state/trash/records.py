@@ -20,8 +20,6 @@ Ids rise with time. The contents of an emptied file stand under the file's own n
 name. `trash_usage` counts the records by user.
 """
 
-from __future__ import annotations
-
 import enum
 import stat
 import struct

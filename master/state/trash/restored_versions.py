@@ -4,8 +4,6 @@ Otherwise it could empty the trash by restoring each file and overwriting it. Th
 file's chunks, and ends when the record would have ended.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Restores lost names from the trash (`master.state.trash`), one with each command."""
 
-from __future__ import annotations
-
 import errno
 import stat
 

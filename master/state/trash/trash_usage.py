@@ -13,8 +13,6 @@ flood of removals displaces itself. Such a record has a second entry, under `LIM
 uid, which only serves to list a user's losses.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import struct

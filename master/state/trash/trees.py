@@ -22,8 +22,6 @@ their directory. `#` is a number of 64 bits:
     "lost a", # directory    # when it was last moved from one directory to another
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

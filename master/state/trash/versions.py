@@ -12,8 +12,6 @@ after `mv a b`. Only these second records move on with further renames.
 From level 9 on the first is marked `is_final`, so that the name's next file does not show it.
 """
 
-from __future__ import annotations
-
 import stat
 from itertools import takewhile
 

@@ -7,8 +7,6 @@ are a part of the state machine. None of them refuses what an unmodified client 
 A reserved number is used up even if its operation is refused.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

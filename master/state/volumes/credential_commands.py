@@ -6,8 +6,6 @@ A mirror has exactly the volume credentials of its source, since its inode numbe
 Monitors and operators belong to one site, so a source cannot give anybody a role at its mirror.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Iterable

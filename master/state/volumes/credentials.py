@@ -8,8 +8,6 @@ Records in `settings`, each the byte of its format, 1, and an encoded message:
 A revoked credential keeps its record, so that its clients learn why they are refused.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from functools import lru_cache

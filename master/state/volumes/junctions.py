@@ -4,8 +4,6 @@ A directory has at most one junction. A removed junction does not go to the tras
 restore its volume may be gone, or have another one.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import Code, Failure

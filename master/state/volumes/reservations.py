@@ -12,8 +12,6 @@ Records in `settings`, each the byte of its format, 1, and an encoded message:
     "reserved ", # session, "h", # last handle    `ReserveChunks`; a used handle has no servers
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

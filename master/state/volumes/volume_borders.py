@@ -1,7 +1,5 @@
 """Makes and removes volumes, and keeps other data from being shared into them."""
 
-from __future__ import annotations
-
 import errno
 
 from msgspec.structs import replace

@@ -11,8 +11,6 @@ Changes that a client has answered are never refused. There are none under `Hold
 leader commits that only when nobody owns a covered inode (`master.shards.holds`).
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

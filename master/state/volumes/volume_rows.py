@@ -11,8 +11,6 @@ Records in `settings` begin with the byte of their format, 1. `#` is a number of
     "volume r", # directory    the region to which the volume is bound; from level 12 on
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ Memory: a claim to a whole chunk takes one bit. One to some blocks takes up to 3
 `PARTIAL_MAX` of those, further ones count as claims to the whole chunk.
 """
 
-from __future__ import annotations
-
 from dfs.rules.chunk import bitmaps
 from dfs.rules.chunk.bitmaps import ALL_BLOCKS
 from dfs.rules.chunk.handles import HandleSet

@@ -4,8 +4,6 @@ A disk counts completely or not at all. The leader works on one page of one disk
 pauses for as long as that took. A disk rests for as long as it needed for its page.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The kinds of bytes, and the part of `dfs usage` to which each belongs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from enum import Enum

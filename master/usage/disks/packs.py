@@ -6,8 +6,6 @@ that has one claimant is not read at all. For the others a chunkserver reads the
 fails, all items count as equally long, and a partly used chunk as used.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A count looks at every replica's file. So after one that took long, the next has to wait.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 

@@ -1,7 +1,5 @@
 """The workloads of `nodes.py`, in which several machines share files, by their names."""
 
-from __future__ import annotations
-
 import os
 
 from sharing import mpi, trees

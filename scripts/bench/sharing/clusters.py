@@ -6,8 +6,6 @@ independent of the workloads before it. All clusters of the checkout run one cop
 it may be edited meanwhile.
 """
 
-from __future__ import annotations
-
 import io
 import shutil
 import time

@@ -4,8 +4,6 @@ Targets refer to their system calls and sizes, so those must not change. A share
 beforehand, since on MooseFS opens with O_CREAT can fail when they race.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import time

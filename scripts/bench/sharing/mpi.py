@@ -4,8 +4,6 @@ Each rank opens the file through the directory of its node, and makes a fixed nu
 ranks talk through shared memory. They and their launcher have a network with nothing but loopback.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,24 +4,20 @@ Targets refer to their system calls and sizes, so those must not change. A check
 and reads a sample of the files.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from workloads.place import sync
 
 from sharing.node import SMALL_FILE_BYTES, Forked, Node, piece
 
-T = TypeVar("T")
 SAMPLE = 200
 
 
-def sample(items: list[T]) -> list[T]:
+def sample[T](items: list[T]) -> list[T]:
     return random.Random(1).sample(items, min(SAMPLE, len(items)))
 
 

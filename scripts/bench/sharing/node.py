@@ -5,8 +5,6 @@ A run lasts from the moment when the first node begins until the last one has en
 the last fsync. A node that fails or hangs ends the run, which then has no figures.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import random

@@ -4,8 +4,6 @@ The system named first is ours. As in `table.py`, it is compared with the others
 are medians, and the longest call is that of all runs. One wrong run marks its system's cell.
 """
 
-from __future__ import annotations
-
 import statistics
 from dataclasses import asdict
 from typing import Any

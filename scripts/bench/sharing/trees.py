@@ -4,8 +4,6 @@ Only the use is timed, with an fsync at its end. It covers the whole tree, howev
 A use yields once for each file. Targets refer to its system calls, so those must not change.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ have expired. The checks come after the runs, so that this wait is needed at mos
 of clusters. A run that has failed is wrong, and has no figures.
 """
 
-from __future__ import annotations
-
 import secrets
 import sys
 import time

@@ -1,7 +1,5 @@
 """Workloads for any mounted directory, a module for each idea, by the names they are chosen by."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -4,8 +4,6 @@ The data is written once for all runs, and then read once. So servers have it in
 client with a cache on its disk has it there. Each measurement follows a new mount.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

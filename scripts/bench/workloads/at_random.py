@@ -1,7 +1,5 @@
 """Small blocks anywhere in a large file, as databases and images of disks have them."""
 
-from __future__ import annotations
-
 from dfs.cli.workloads import overwrite_at_random, read_at_random, write_blocks
 from workloads.lines import BLOCKS
 from workloads.place import Place, Results, Sizes

@@ -1,7 +1,5 @@
 """Reads of data that the kernel has cached, by a program that has opened the file for writing."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import random

@@ -5,8 +5,6 @@ states every morning. Only first changes are slower, so each run has new files, 
 peers take no snapshot and pack nothing.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

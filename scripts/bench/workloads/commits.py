@@ -1,7 +1,5 @@
 """Small changes of one file, each of which a program wants to be sure of."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Iterator

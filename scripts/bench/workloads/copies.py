@@ -1,7 +1,5 @@
 """Programs that copy a tree from the local disk into the file system."""
 
-from __future__ import annotations
-
 import tempfile
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a mount costs that nobody uses."""
 
-from __future__ import annotations
-
 import time
 
 from processes import mount_point, processor_s, serving

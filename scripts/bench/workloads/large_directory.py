@@ -3,8 +3,6 @@
 That must stay near one: whatever grows with the directory shows here.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

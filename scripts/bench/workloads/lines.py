@@ -1,7 +1,5 @@
 """The lines of the table that each workload gives, and how to choose among them."""
 
-from __future__ import annotations
-
 import re
 
 from workloads.place import Refused

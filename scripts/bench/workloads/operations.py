@@ -1,7 +1,5 @@
 """How long a program waits for one operation on a name: the median over many names."""
 
-from __future__ import annotations
-
 import os
 import statistics
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A workload is a function of a `Place` and `Sizes`. It returns its figures by nam
 the unit, and a unit of `/s` says that more is better.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Data like that of users, none of which comes from this repository."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

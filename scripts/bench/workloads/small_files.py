@@ -1,7 +1,5 @@
 """Many small files: created, then their attributes and contents asked for by a cold client."""
 
-from __future__ import annotations
-
 import os
 
 from dfs.cli.workloads import create_files, small_file

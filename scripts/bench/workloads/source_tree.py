@@ -1,7 +1,5 @@
 """What programs do with a source tree: this repository, as it was last committed."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

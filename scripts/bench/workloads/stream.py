@@ -3,8 +3,6 @@
 MB are 10**6 bytes. Writing includes fsync and close.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

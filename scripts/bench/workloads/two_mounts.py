@@ -1,7 +1,5 @@
 """Two mounts that work beside each other, and two that want the same."""
 
-from __future__ import annotations
-
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 What reached the "page cache" before the kill stays, which is what kill -9 (not power loss) means.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A store by itself, and what `data_path` does with one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from chunkserver.disk.store import Store

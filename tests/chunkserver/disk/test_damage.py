@@ -1,7 +1,5 @@
 """From damage found, by whomever, to the leader that is told of it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

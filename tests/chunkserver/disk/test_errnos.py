@@ -1,7 +1,5 @@
 """Every errno at every kind of call of a store, and a few of them at each single call."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 from collections.abc import Awaitable, Callable

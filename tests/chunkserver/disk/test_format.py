@@ -1,7 +1,5 @@
 """The replica file's header: round trips, and whatever is not a header is seen."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

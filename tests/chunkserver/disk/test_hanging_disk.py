@@ -1,7 +1,5 @@
 """A disk that hangs delays neither heartbeats nor another disk, and the master is told."""
 
-from __future__ import annotations
-
 import functools
 import threading
 from collections.abc import Sequence

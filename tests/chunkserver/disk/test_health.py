@@ -1,7 +1,5 @@
 """What the kernel's counters say about a disk's speed."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.runtime.disk import DeviceActivity

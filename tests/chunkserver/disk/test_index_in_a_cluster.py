@@ -1,7 +1,5 @@
 """A chunkserver of a cluster stores an index of headers."""
 
-from __future__ import annotations
-
 from tests.simulation.cluster import Knobs
 from tests.support.scenarios import content, simulate, write_file
 

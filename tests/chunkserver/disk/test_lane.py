@@ -1,7 +1,5 @@
 """Small syncs run in the event loop while the disk is fast, and in threads while it is not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Replicas move from a drained disk to another one, whatever happens meanwhile."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 The simulated disk keeps any of the unsynced pages, tears others, and takes back names and lengths.
 """
 
-from __future__ import annotations
-
 import random
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What is set aside: named, listed, bounded, and emptied by operators only."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

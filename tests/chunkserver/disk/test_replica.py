@@ -1,7 +1,5 @@
 """A replica against a bytearray, against kills in the middle of every change, against bit rot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Bitmaps of blocks as ranges."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Data directories, health and space, opening many files, what a start finds."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Stores on the simulated disk: failing, full, slow, without power."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Directories of replicas go when they are empty, and come back when they are needed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

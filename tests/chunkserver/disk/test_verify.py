@@ -1,7 +1,5 @@
 """What `verify` finds in one replica file, what it puts right, and what it leaves alone."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The client of an outside bucket returns the right bytes or a clear error, whatever happens."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The client of an outside bucket, with a real S3 server."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The plan of a settling: pure decisions."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

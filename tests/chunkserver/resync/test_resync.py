@@ -1,7 +1,5 @@
 """Settling: whatever the replicas of a chunk held, afterwards they hold the same and serve it."""
 
-from __future__ import annotations
-
 import errno
 import random
 from pathlib import Path

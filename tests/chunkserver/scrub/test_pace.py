@@ -1,7 +1,5 @@
 """The scrub's pace: bounded, less when the disk is busy, never nothing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The scrub reads a real disk, and leaves the page cache as it was."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import resource

@@ -1,7 +1,5 @@
 """The file that a scrub goes on from."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

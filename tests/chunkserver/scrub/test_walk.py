@@ -1,7 +1,5 @@
 """The scrub on simulated disks: what it finds, how fast it goes, where it goes on."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 

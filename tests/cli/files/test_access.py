@@ -1,7 +1,5 @@
 """The user acted for; the umask is left as it is."""
 
-from __future__ import annotations
-
 import os
 
 from dfs.library.access import acting_user, current_umask

@@ -1,7 +1,5 @@
 """`dfs cat`."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """`dfs changes` on a real cluster: a program keeps a true copy from its lines."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

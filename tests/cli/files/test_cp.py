@@ -1,7 +1,5 @@
 """`dfs cp`."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`dfs du`: sums of directories, hard links once."""
 
-from __future__ import annotations
-
 import stat
 
 from dfs.cli.files.du import Sums

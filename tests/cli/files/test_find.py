@@ -1,7 +1,5 @@
 """`dfs find`: what matches."""
 
-from __future__ import annotations
-
 import json
 import stat
 

@@ -1,7 +1,5 @@
 """`dfs get`."""
 
-from __future__ import annotations
-
 import os
 import resource
 import stat

@@ -1,7 +1,5 @@
 """`dfs ls`."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

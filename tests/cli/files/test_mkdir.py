@@ -1,7 +1,5 @@
 """`dfs mkdir`."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

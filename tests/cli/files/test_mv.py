@@ -1,7 +1,5 @@
 """`dfs mv`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

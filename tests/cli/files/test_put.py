@@ -1,7 +1,5 @@
 """`dfs put`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`dfs rm`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

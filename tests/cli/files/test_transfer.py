@@ -1,7 +1,5 @@
 """Copying: nothing half-done under a final name, whatever ends the copy."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """`dfs trash empty` purges only what is named, and in a script only with --yes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cli.conftest import Dfs

@@ -1,7 +1,5 @@
 """A receiver of webhooks on loopback, for tests: it keeps what it is sent, and answers as told."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

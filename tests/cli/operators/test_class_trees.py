@@ -1,7 +1,5 @@
 """`dfs class set` and `apply` succeed only if small files are encrypted. Simulated."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.cli.exits import Exit

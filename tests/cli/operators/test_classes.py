@@ -1,7 +1,5 @@
 """`dfs class` on a real cluster. It has its own, since packing freezes the chunks of all files."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

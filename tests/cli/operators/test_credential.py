@@ -1,7 +1,5 @@
 """`dfs credential` on a real cluster, and the commands of each role."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

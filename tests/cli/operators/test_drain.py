@@ -1,7 +1,5 @@
 """Waiting for a drain: the pace that was seen, and what is shown of it."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

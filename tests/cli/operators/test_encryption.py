@@ -1,7 +1,5 @@
 """How encrypted disks are told of: in a word, or with the names of those that are not."""
 
-from __future__ import annotations
-
 from dfs.admin.chunkservers import disk_table, joined
 from dfs.cli.operators.encryption import encryption_line
 from tests.cli.plain import DISK, IDLE, answers, but, servers, status

@@ -1,7 +1,5 @@
 """`dfs erase` and `dfs erasure`. They get a cluster of their own, whose history they destroy."""
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -1,7 +1,5 @@
 """`dfs fsck` as a person and a program see it: what is shown, asked, and answered as exit code."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

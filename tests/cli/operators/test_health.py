@@ -1,7 +1,5 @@
 """The judgement over a cluster: what counts as safe, degraded, endangered, unavailable, and why."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """`dfs info`: replicas that disagree are told."""
 
-from __future__ import annotations
-
 from dfs.cli.operators.info import Chunk, Inspected
 from dfs.messages.chunks import ReplicaInfo
 from dfs.messages.metadata import ChunkLocation, Replica

@@ -1,7 +1,5 @@
 """`dfs key list`: what is shown, and on a real cluster."""
 
-from __future__ import annotations
-
 import os
 
 from dfs import config

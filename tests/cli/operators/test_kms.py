@@ -1,7 +1,5 @@
 """`dfs kms` and `dfs class key --kms` on a real cluster, with a fake service on loopback."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

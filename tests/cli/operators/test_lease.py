@@ -1,7 +1,5 @@
 """`dfs lease`: on a real cluster, and how it is shown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """For which mounts the servers of a machine wait when it shuts down."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`dfs master add` against a leader whose answers are scripted, on a virtual clock."""
 
-from __future__ import annotations
-
 import inspect
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """`dfs node` and `dfs disk` against a leader that does what it is told, over the real RPC."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """When a change of state is told, and that it is told in words that receivers take."""
 
-from __future__ import annotations
-
 from itertools import cycle, islice
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`dfs quota` on a real cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.cli.exits import Exit

@@ -1,7 +1,5 @@
 """What `dfs status` says about the failures that a cluster survives, and about its space."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

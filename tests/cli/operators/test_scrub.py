@@ -1,7 +1,5 @@
 """`dfs scrub`: what is shown, and on a real cluster, a pass that finds a flipped bit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

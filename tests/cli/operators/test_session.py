@@ -1,7 +1,5 @@
 """`dfs session` against a real cluster, with a client that hangs."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal

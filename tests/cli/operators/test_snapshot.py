@@ -1,7 +1,5 @@
 """`dfs snapshot`, and `dfs versions` with snapshots, on a real cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import json

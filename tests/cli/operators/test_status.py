@@ -1,7 +1,5 @@
 """`dfs status` and `dfs info`, on a cluster that is well."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The one screen of `dfs status`: what is on it, and that it stays one screen."""
 
-from __future__ import annotations
-
 from dfs.admin.chunkservers import disk_table, joined
 from dfs.admin.health.assessment import judge
 from dfs.cli.operators.status_screen import FINDINGS_MAX, SERVERS_MAX, repair_lines, report

@@ -1,7 +1,5 @@
 """`dfs upgrade` at its edges; tests/upgrade has what it does."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

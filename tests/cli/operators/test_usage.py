@@ -1,7 +1,5 @@
 """The disks in `dfs usage`, on a real cluster. `tests/master/usage` has the rules of the parts."""
 
-from __future__ import annotations
-
 import os
 
 from tests.cli.conftest import Dfs

@@ -1,7 +1,5 @@
 """`dfs user` and `dfs web run`, against a cluster of real processes."""
 
-from __future__ import annotations
-
 import io
 import os
 import pwd

@@ -1,7 +1,5 @@
 """`dfs volume` and `dfs usage` on a real cluster, and a volume through commands and fsspec."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

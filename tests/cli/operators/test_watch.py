@@ -1,7 +1,5 @@
 """`dfs status --watch` in a process of its own: what it shows, what it tells, and how it ends."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

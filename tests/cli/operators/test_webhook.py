@@ -1,7 +1,5 @@
 """What is sent to a webhook, and that no error tells its URL."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """How much of new data is stored, by the speed at which it arrives."""
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from dfs.client.disk_cache.throttle import Throttle

@@ -1,7 +1,5 @@
 """The cache file on a real disk: its limits, what it admits, and what survives damage."""
 
-from __future__ import annotations
-
 import os
 import random
 import statistics

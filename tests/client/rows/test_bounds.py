@@ -1,7 +1,5 @@
 """A client keeps to its limits on inodes and on the bytes of small files."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rows held by a client answer the namespace's own questions, or say what is missing."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

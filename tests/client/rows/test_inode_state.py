@@ -1,7 +1,5 @@
 """The records of what a client owns, and of what is under way there."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Recalls that are called off while others of the same inode run."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Collection
 from types import SimpleNamespace

@@ -14,8 +14,6 @@ Faults that only a power cut shows:
 - master-skips-fsync: neither LMDB nor its write-ahead log syncs.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

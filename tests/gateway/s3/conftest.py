@@ -1,7 +1,5 @@
 """A real cluster with two gateways and a mount, for all tests of a run; a bucket for each test."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

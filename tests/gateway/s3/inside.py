@@ -1,7 +1,5 @@
 """A gateway within the test, on a simulated cluster: no processes, no network, no waiting."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Awaitable, Callable

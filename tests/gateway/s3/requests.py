@@ -1,7 +1,5 @@
 """Signed requests without a network, for a gateway that lives in the same process."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Gateways of a simulated cluster, in this process: where it matters who is faster, and when."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Who may: keys, other users, anybody, access control lists, policies, and the file system."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """The commands that ask about access, and that import keys, on a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

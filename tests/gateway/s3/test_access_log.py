@@ -1,7 +1,5 @@
 """Lines that are written together look as if each had been written by itself."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

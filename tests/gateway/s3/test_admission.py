@@ -1,7 +1,5 @@
 """A mount shows a bucket to those who may read all that is in it, and to nobody else."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Buckets whose directories people change, remove or restore on a mount."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

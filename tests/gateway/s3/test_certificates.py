@@ -1,7 +1,5 @@
 """A gateway's certificate is replaced while it runs; SIGHUP tells whether it can be used."""
 
-from __future__ import annotations
-
 import signal
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """What S3 says of objects whose names were changed on a mount."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Each kind of checksum that a client may send is compared."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Encrypted objects, without a cluster: whatever the parts and the ranges, the bytes come back."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterator
 
 import trio

@@ -1,7 +1,5 @@
 """Uploads that several requests complete at once, or again, or in vain."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

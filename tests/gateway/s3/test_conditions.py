@@ -1,7 +1,5 @@
 """How the values of conditions are read."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Copies of what others change meanwhile."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from hashlib import md5

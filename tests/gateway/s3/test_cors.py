@@ -1,7 +1,5 @@
 """What web pages from elsewhere may read: all answers of a bucket that lets them, also refusals."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

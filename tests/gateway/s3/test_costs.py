@@ -1,7 +1,5 @@
 """What a request may cost the masters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Directories that are made for objects, and go with the last of them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Objects that are encrypted: with the client's key, or the cluster's."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

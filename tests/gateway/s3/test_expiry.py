@@ -1,7 +1,5 @@
 """What goes by itself, and when; files that come with an old time among it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

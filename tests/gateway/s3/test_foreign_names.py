@@ -1,7 +1,5 @@
 """Files whose names are no UTF-8, as programs find them that list before they ask."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

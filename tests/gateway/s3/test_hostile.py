@@ -1,7 +1,5 @@
 """Whatever strangers send is refused as S3 refuses it: no other error ever comes out."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

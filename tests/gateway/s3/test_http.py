@@ -1,7 +1,5 @@
 """Requests and answers as they go over a connection."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import h11

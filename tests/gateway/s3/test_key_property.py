@@ -4,8 +4,6 @@ A seed draws bucket policies, and lines of three keys: plain, limited and tempor
 the same requests. A small model says exactly which of the parent's successes the child shares.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """A gateway that is killed while it takes uploads leaves whole objects, old or new."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from pathlib import Path

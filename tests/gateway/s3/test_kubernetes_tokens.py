@@ -1,7 +1,5 @@
 """A real API server of Kubernetes issues a token, for which boto3 gets a key."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

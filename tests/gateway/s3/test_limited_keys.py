@@ -1,7 +1,5 @@
 """Keys with limits, and temporary keys from AssumeRole."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

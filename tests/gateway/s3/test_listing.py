@@ -1,7 +1,5 @@
 """Listings: every key once, in S3's order, whatever the page, the prefix and the delimiter."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

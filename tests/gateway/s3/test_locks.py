@@ -1,7 +1,5 @@
 """What is locked stays, whatever is put, removed or written over it."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable

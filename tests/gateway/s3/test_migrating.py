@@ -3,8 +3,6 @@
 A local directory stands in for NFS, and MinIO for the other S3 service.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ Nothing is pinned, on purpose: a new release may send a header that the gateway 
 installs its program, and gives it only the address of the gateway on loopback.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Webhooks are told what S3 requests change, and again if they do not listen."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -1,7 +1,5 @@
 """Objects: put, read, described, copied, removed; good calls and bad ones."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import urllib.error

@@ -1,7 +1,5 @@
 """What policies forbid, and what they may ask for, is no matter of how a request is put."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Generated bucket policies admit the same requests as in MinIO, unless the manual says so."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A policy means what it says or is refused, and a stored one with a slip gives no more access."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 

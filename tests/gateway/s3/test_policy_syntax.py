@@ -1,7 +1,5 @@
 """A policy that is no JSON is refused with the place of the mistake."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.files.access_methods import S3

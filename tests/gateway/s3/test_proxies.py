@@ -1,7 +1,5 @@
 """Requests that come through proxies: whose address counts."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

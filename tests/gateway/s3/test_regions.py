@@ -1,7 +1,5 @@
 """A bucket tells the region that its creator has named, as programs compare it with their own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads that are repeated on one connection: each is checked anew, and sees every change."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable

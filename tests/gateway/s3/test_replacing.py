@@ -1,7 +1,5 @@
 """In a directory that was made a bucket, S3 replaces the bytes of files, and nothing else."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Encrypted objects whose files were copied on a mount, or restored from a backup of it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

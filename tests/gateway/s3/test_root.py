@@ -1,7 +1,5 @@
 """A key of root may do all that no policy denies."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.gateway.s3.inside import BUCKET, Inside, play_inside

@@ -1,7 +1,5 @@
 """What gateways do after they were cut off from the masters until their session ended."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.conftest import ExpectedLogs

@@ -1,7 +1,5 @@
 """Signatures by our own few lines, against those that Amazon's SDK makes."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

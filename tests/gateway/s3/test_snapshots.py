@@ -1,7 +1,5 @@
 """To S3 `.snapshots` is a name like any other. On mounts snapshots keep what S3 keeps private."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

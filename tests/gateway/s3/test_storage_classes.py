@@ -1,7 +1,5 @@
 """S3's storage classes and lifecycle transitions, on a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

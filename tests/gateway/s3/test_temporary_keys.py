@@ -1,7 +1,5 @@
 """Limited and temporary keys with real programs: the command, boto3, rclone and Vault."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

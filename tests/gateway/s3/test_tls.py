@@ -1,7 +1,5 @@
 """The gateway with a certificate: objects larger than anything that TLS or the network holds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

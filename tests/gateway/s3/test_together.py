@@ -1,7 +1,5 @@
 """Two gateways and a mount on one bucket; and strangers who send nonsense."""
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

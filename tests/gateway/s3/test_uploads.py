@@ -1,7 +1,5 @@
 """Uploads in parts: any order, any size, through any gateway."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Each test runs with both engines. OpenSearch is `opensearch` on the PATH, or `DFS_OPENSEARCH`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

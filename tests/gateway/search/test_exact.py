@@ -1,7 +1,5 @@
 """Exact search through a gateway: with both engines, and by walking."""
 
-from __future__ import annotations
-
 import json
 import struct
 import tarfile

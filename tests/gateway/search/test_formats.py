@@ -1,7 +1,5 @@
 """Documents, encodings and spellings as people have them. Documents go through a real worker."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from email.message import EmailMessage

@@ -1,7 +1,5 @@
 """The search process does not keep the memory of its commits and purges."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Removed text leaves the files of both engines, and all other text stays."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Search through a gateway, with a search process on a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Chromium in front of a real cluster, and what a person does there."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """A real cluster with a browser, one for each module that asks for it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

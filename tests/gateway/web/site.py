@@ -1,7 +1,5 @@
 """Web gateways of a simulated cluster, with three users and a guest."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing

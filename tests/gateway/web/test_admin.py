@@ -1,7 +1,5 @@
 """The pages for administrators: who gets in, what is asked again, and what is recorded."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """The pages in Chromium, with a real cluster and a mount of the same files."""
 
-from __future__ import annotations
-
 import filecmp
 import os
 import random

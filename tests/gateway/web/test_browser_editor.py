@@ -1,7 +1,5 @@
 """The editor's tools in Chromium, and the plain editor of an installation without CodeMirror."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What an office does in Chromium: photos, search, working together, its login, administration."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Confirming the login of a sync client on the account's pages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.gateway.accounts.tokens import digest_of

@@ -1,7 +1,5 @@
 """Editing a text together: the transformation in both languages, and logs under failures."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """When a right ends, so does all that it has allowed: transfers, locks, uploads and notices."""
 
-from __future__ import annotations
-
 import json
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """Full names, the start page's lists, marks, connecting a device, and handing over files."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Sessions, tokens and shares that nobody ends are removed once they cannot be used again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import snapshots

@@ -1,7 +1,5 @@
 """Folders, whole files and their names, through two gateways and a mount."""
 
-from __future__ import annotations
-
 import stat
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """News, search and previews."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

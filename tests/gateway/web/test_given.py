@@ -1,7 +1,5 @@
 """Owners and administrators see and end shares, and nothing outlasts the token that made it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

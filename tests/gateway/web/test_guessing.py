@@ -1,7 +1,5 @@
 """Guessing from many addresses is slowed down, and those who know the secret still get in."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import cast

@@ -1,7 +1,5 @@
 """A file keeps its link and comments through saves and moves, and no other file gets them."""
 
-from __future__ import annotations
-
 import errno
 from posixpath import split
 from uuid import UUID

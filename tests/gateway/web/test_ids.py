@@ -1,7 +1,5 @@
 """An id is no right: a file exists only for those who could reach it by its path."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.messages.common import ROOT

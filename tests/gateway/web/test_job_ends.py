@@ -1,7 +1,5 @@
 """Jobs that cannot go on: their rights end, their gateway dies, or they ask for too much."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Which rights a job uses, and which permissions and shares its files have afterwards."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

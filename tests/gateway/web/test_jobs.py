@@ -1,7 +1,5 @@
 """Jobs: copying, moving, deleting and restoring many files, through two gateways."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from pathlib import Path

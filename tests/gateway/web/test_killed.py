@@ -1,7 +1,5 @@
 """Two real gateways and a mount, and one gateway is killed in the middle of two uploads."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Places that a right must not reach."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import snapshots

@@ -1,7 +1,5 @@
 """Logins, sessions, second factors, invitations and tokens open what they are for, and no more."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Requests during which others change files, or the gateway dies."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Any

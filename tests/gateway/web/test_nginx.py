@@ -1,7 +1,5 @@
 """The manual's configurations for nginx, as proxy and cache in front of real gateways."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """Work that fails leaves what was there."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

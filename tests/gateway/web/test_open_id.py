@@ -1,7 +1,5 @@
 """OpenID Connect against a provider on loopback that can be told to lie."""
 
-from __future__ import annotations
-
 import re
 from html import unescape
 from pathlib import Path

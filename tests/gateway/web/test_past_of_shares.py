@@ -1,7 +1,5 @@
 """A share shows only what was lost under it, and the trash names who has used it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import snapshots

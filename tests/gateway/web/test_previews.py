@@ -1,7 +1,5 @@
 """The workers that decode users' files: what they can show, and what they cannot do."""
 
-from __future__ import annotations
-
 import io
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Logins and links work behind a proxy, and plain HTTP does not fail without a word."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 

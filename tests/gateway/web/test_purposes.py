@@ -4,8 +4,6 @@ Ann has secrets in her home, and lends one folder of it. The others send every r
 ids. A call with a new kind of segment or body needs a line in `requests`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import count

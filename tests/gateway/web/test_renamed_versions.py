@@ -1,7 +1,5 @@
 """Who finds a snapshot's state of a file that was overwritten in place and renamed."""
 
-from __future__ import annotations
-
 from dfs.client import snapshots, versions
 from dfs.client.tree import Tree
 from dfs.messages.common import ROOT, Credentials

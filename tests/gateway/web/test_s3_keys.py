@@ -1,7 +1,5 @@
 """The S3 keys that people get by themselves: on their page, by REST, and for an ID token."""
 
-from __future__ import annotations
-
 import re
 
 import trio

@@ -1,7 +1,5 @@
 """Which file takes over a share without an identity, having got the name of the shared file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

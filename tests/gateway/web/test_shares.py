@@ -1,7 +1,5 @@
 """Loans to people and groups, and public links."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Storage classes through the web gateway: the class of uploads, and reads as use."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

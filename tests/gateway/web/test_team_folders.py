@@ -1,7 +1,5 @@
 """Team folders, and homes that somebody else has left behind."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A team owns its files, whoever has made, moved, deleted or left them."""
 
-from __future__ import annotations
-
 from dfs.admin import quota_trees
 from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.gateway.identity import handover

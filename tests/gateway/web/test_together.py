@@ -1,7 +1,5 @@
 """Changing shares, comments, links that take uploads, notices, mail, and emptying the trash."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from email import message_from_bytes, policy

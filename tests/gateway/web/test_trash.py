@@ -1,7 +1,5 @@
 """Deleting, the trash and versions through the REST interface."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from dfs.client import snapshots

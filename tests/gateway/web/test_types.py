@@ -1,7 +1,5 @@
 """The types that the page's modules state in JSDoc."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

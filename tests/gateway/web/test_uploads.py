@@ -1,7 +1,5 @@
 """Uploads in pieces through two gateways, of which one may end."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

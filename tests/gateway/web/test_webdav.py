@@ -1,7 +1,5 @@
 """WebDAV on two gateways: locks, the ways in which programs save, and what is refused."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """litmus, cadaver, rclone and davfs2 on a real gateway, beside a mount of the same files."""
 
-from __future__ import annotations
-
 import filecmp
 import os
 import re

@@ -1,7 +1,5 @@
 """Folders as zip archives, read with Python's own zipfile."""
 
-from __future__ import annotations
-
 import io
 import random
 import struct

@@ -1,7 +1,5 @@
 """`sides`: one new directory seen through two mounts of one cluster, which lives for all tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path

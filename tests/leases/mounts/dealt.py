@@ -5,8 +5,6 @@ either mount. Descriptors stay open: the same place in the lists of both stands 
 Some steps are those of other users, where the tests may act for them.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """Servers of a local cluster die of SIGKILL in turn, and come back."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """What programs do under locks: each function is the work of one process, on its own mount."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

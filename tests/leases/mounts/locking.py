@@ -1,7 +1,5 @@
 """The three kinds of file locks, as programs take them; and programs that hold one."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """Rounds of a race, none of which may hang."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass

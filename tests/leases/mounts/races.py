@@ -4,8 +4,6 @@ Each function runs so many rounds and asserts that nothing old or wrong was told
 matters one thread does both sides, so whatever comes later has to know of what came before.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os
@@ -16,12 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from pathlib import Path
 from threading import Barrier, Event
-from typing import TypeVar
 
 from tests.leases.mounts.pace import Pace
 
-A = TypeVar("A")
-B = TypeVar("B")
 PAGE = 4096
 ORDINARY_USER = 1234
 _LIBC = ctypes.CDLL(None)
@@ -352,7 +347,7 @@ def _git(where: Path, *words: str) -> str:
     return done.stdout
 
 
-def _together(first: Callable[[], A], second: Callable[[], B]) -> tuple[A, B]:
+def _together[A, B](first: Callable[[], A], second: Callable[[], B]) -> tuple[A, B]:
     """Both at the same time."""
     with ThreadPoolExecutor(2) as pool:
         one, other = pool.submit(first), pool.submit(second)

@@ -4,8 +4,6 @@ Each kind draws what it needs, and answers what is to be done; in the current di
 descriptor that is open.
 """
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Copies that move no data: files that share chunks never see each other's changes."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -4,8 +4,6 @@ Each kernel believes names of it, and locks it for its own program. These names 
 seconds: nobody may have to wait for that.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

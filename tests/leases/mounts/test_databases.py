@@ -1,7 +1,5 @@
 """Databases that keep a part of their state in a shared mapping, on two mounts."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """Writes with O_DIRECT, AIO and io_uring that fail, are divided or are killed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A mount that is told to end while chunkservers are away: it says what it waits for, and obeys."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

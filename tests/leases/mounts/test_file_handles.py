@@ -1,7 +1,5 @@
 """File handles, as NFS servers keep them: name_to_handle_at(2) and open_by_handle_at(2)."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`dfs mount --keep`: a mount whose process dies is there again."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

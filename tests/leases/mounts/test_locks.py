@@ -4,8 +4,6 @@ That another mount is refused shows that the file system has seen the lock: the 
 it.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

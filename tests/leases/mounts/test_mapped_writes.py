@@ -1,7 +1,5 @@
 """A file that is mapped on one mount, and written through that one and another one."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

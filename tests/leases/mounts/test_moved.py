@@ -1,7 +1,5 @@
 """What one mount has moved or written the other one's kernel takes as it is."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

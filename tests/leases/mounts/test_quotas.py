@@ -1,7 +1,5 @@
 """Quotas of directories, on two mounts of one cluster."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

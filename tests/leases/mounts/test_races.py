@@ -3,8 +3,6 @@
 `DFS_RACE_FACTOR=60` multiplies the rounds, to hunt a rare race. Add `--timeout 0` then.
 """
 
-from __future__ import annotations
-
 import os
 from itertools import count
 from pathlib import Path

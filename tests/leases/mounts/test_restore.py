@@ -1,7 +1,5 @@
 """What programs remove on a mount comes back whole, by the paths that their user sees."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import json

@@ -1,7 +1,5 @@
 """ACLs and flags: what one mount sets holds on the other at once."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -5,8 +5,6 @@ changes the file, and the same has to hold for small files, whose bytes the mast
 ones, and on every mount.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

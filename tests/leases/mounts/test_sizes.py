@@ -1,7 +1,5 @@
 """No call uses a size that another mount has changed, though nobody calls fstat in between."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

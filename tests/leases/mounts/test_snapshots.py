@@ -1,7 +1,5 @@
 """Snapshots as programs see them on mounts."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

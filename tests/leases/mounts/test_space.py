@@ -1,7 +1,5 @@
 """Holes, and room that was asked for: the same on two mounts, and with real chunkservers."""
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

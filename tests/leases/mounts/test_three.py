@@ -1,7 +1,5 @@
 """Three real mounts: what one does the two others see at once."""
 
-from __future__ import annotations
-
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor

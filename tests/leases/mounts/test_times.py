@@ -1,7 +1,5 @@
 """Access times: noted where a file is read, told the masters later."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

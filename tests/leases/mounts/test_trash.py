@@ -1,7 +1,5 @@
 """What programs remove or overwrite on one mount comes back by `dfs trash` and `dfs versions`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """What the kernel does not pass on to a mount: the flags of pwritev2(2), and leases."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """A large dump is continued by files of changes, each of which restores the state of its moment."""
 
-from __future__ import annotations
-
 import posixpath
 from dataclasses import replace
 from random import Random

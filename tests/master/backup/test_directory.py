@@ -1,7 +1,5 @@
 """Deleting dumps for space, on a file system that shows freed space late."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

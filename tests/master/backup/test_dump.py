@@ -1,7 +1,5 @@
 """Dumps: what is read is what was written, or nothing is believed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

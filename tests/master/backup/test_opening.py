@@ -1,7 +1,5 @@
 """A master's state on a real disk that is damaged, foreign or unusable: one clear line each."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A state that becomes that of a new group: whole or not at all, and safe from what was before."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """So many dumps stay that they cover a day, and old ones give way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

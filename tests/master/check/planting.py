@@ -1,7 +1,5 @@
 """A state with some of everything in it, and a hand that damages tables directly."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from typing import Any

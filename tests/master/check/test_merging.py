@@ -1,7 +1,5 @@
 """Merging sorted pages: the same rows as from whole dictionaries, however the pages are cut."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Damage to the records of snapshots is found and mended, and no repair harms a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

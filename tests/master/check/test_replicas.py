@@ -1,7 +1,5 @@
 """One chunk against what servers list: each way to be amiss, by itself and in two looks."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Every kind of contradiction, planted in the tables: found, mended, and then gone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgpack

@@ -1,7 +1,5 @@
 """Damage to any record of the trash is found and repaired, and repairs reach the feed."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import ROOT_INODE

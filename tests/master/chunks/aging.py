@@ -1,7 +1,5 @@
 """100 servers whose chunks the real rules place, repair and rebalance, without a cluster."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

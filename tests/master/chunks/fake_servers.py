@@ -6,8 +6,6 @@ test lets them, and keep to the rules that real ones keep to: whoever is fenced 
 source serves last, a joining replica is none before it is settled.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ with requests so small that repair gets its lowest rate. Links and processors se
 Only the chunks of the failing disk exist. The real placement chooses their servers.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from dataclasses import dataclass

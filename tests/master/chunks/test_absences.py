@@ -1,7 +1,5 @@
 """Chunks are counted by who has a copy of them, not by who should."""
 
-from __future__ import annotations
-
 from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.missing_replicas import Holders, Lacks, MissingReplicas
 from master.chunks.replica_notes import MISSING, Note

@@ -1,7 +1,5 @@
 """Notes of deletion whose times lie in the future: their grace, and the room for them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

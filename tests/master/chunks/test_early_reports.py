@@ -1,7 +1,5 @@
 """Work on a chunk waits for the reports of that chunk only, and silence is no good copy (S12)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -4,8 +4,6 @@ What is wrong with these chunks is in what their members have; their sets look w
 through all chunks sees nothing of them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Several chunkservers on each machine: real masters and fake servers, on the virtual clock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """In a large cluster, chunks are on few different sets of servers, and yet in different zones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from master.chunks.servers import UNGROUPED_MAX

@@ -1,7 +1,5 @@
 """How fast repair may copy, beside clients or alone, and what is honestly said of its end."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.config import MasterLimits

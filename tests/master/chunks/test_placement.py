@@ -1,7 +1,5 @@
 """Placement of new chunks: zones first, then space and load, never a server to be avoided."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

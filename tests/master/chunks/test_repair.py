@@ -1,7 +1,5 @@
 """Repair: real masters and fake chunkservers, on the virtual clock."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """What a replica set lacks and the next step that mends it: decisions without a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,11 +1,8 @@
 """Settling: real masters and fake chunkservers. Whatever happens, replicas are equal again."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -32,7 +29,6 @@ from tests.master.chunks.fake_servers import (
 )
 from tests.simulation.world import World
 
-Sent = TypeVar("Sent")
 Scenario = Callable[[FakeCluster, FakeWriter], Awaitable[None]]
 SETTLED, UNSETTLED, LOST, JOINING = ReplicaState
 NO_REPAIR = MasterLimits(repair_grace_s=100_000.0, repair_rejoin_s=100_000.0)
@@ -57,7 +53,7 @@ def simulate(
     world.run(main)
 
 
-def orders_of(cluster: FakeCluster, kind: type[Sent]) -> list[tuple[int, Sent]]:
+def orders_of[Sent](cluster: FakeCluster, kind: type[Sent]) -> list[tuple[int, Sent]]:
     return [(s.id, o) for s in cluster.servers.values() for o in s.orders if isinstance(o, kind)]
 
 

@@ -1,7 +1,5 @@
 """Who is the source, who takes part, who is waited for: decisions without a cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

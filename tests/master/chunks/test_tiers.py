@@ -1,7 +1,5 @@
 """Tiers in the pure decisions of placement, repair and rebalancing."""
 
-from __future__ import annotations
-
 from dfs.layout import CHUNK_BYTES
 from dfs.rules.chunk.redundancy import Redundancy
 from master.chunks.fleet import ServerView

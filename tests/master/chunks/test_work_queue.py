@@ -1,7 +1,5 @@
 """The queue for work on chunks: order, limits, backoff and status, on the virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

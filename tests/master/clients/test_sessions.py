@@ -1,7 +1,5 @@
 """The leader's memory of sessions: expiry, open inodes, what a new leader may judge."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

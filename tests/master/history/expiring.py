@@ -1,7 +1,5 @@
 """Has a simulated cluster take the snapshots that expire by themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from dfs.admin.alerts import of_all_shards

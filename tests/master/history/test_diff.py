@@ -1,7 +1,5 @@
 """A diff says what a comparison of two whole walks says, and reads only what has changed."""
 
-from __future__ import annotations
-
 import errno
 import random
 import stat

@@ -1,7 +1,5 @@
 """Hourly snapshots, and those before rewinds: when they are taken, and when they go."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Trash and snapshots give way together: early, the oldest first, and no more than is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace

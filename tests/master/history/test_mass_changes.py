@@ -1,7 +1,5 @@
 """The leader raises an alert for what ransomware does, and for no ordinary work."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

@@ -1,7 +1,5 @@
 """Real programs on a real mount raise no alert, and one that destroys files does."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

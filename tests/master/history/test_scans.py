@@ -1,7 +1,5 @@
 """The leader lists a directory of a snapshot in short steps, whatever other snapshots have."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

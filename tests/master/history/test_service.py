@@ -1,7 +1,5 @@
 """The leader keeps schedules, gives up scheduled snapshots for room, and takes each one once."""
 
-from __future__ import annotations
-
 import errno
 from datetime import UTC, datetime
 from pathlib import Path

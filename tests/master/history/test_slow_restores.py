@@ -1,7 +1,5 @@
 """A restore reports what it has done, however long a page takes."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client.restore import Restore

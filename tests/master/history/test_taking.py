@@ -1,7 +1,5 @@
 """A slow client holds up no other writer for long, and a dead one's file prevents no snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

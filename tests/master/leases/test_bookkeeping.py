@@ -1,7 +1,5 @@
 """What a leadership counts about leases: who holds what, who wants the same, who is waited for."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """What a session says it has changed has to be its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.messages.common import ROOT

@@ -1,7 +1,5 @@
 """New small files and removals are not tried one by one, and damage still keeps them out."""
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Erasure-coded packs on whole simulated clusters: degraded reads, rebuilding, drains."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Dead blocks leave the disks in every class.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A class's key encrypts replicas, too: classes that change, and servers that lack the key."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 

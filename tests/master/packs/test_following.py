@@ -1,7 +1,5 @@
 """Data follows its files to a new key, and what files no longer have leaves the disks."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """`dfs fsck` on simulated clusters with packs."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """Files that nobody uses get the next class, on whole simulated clusters."""
 
-from __future__ import annotations
-
 from dfs.client import classes
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT

@@ -1,7 +1,5 @@
 """A class with a key, crossed with full disks, quotas, erasures, drains and crashes."""
 
-from __future__ import annotations
-
 import errno
 from functools import partial
 

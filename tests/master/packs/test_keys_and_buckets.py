@@ -1,7 +1,5 @@
 """Encrypted packs and outside buckets on whole simulated clusters, and classes that are refused."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import asdict, replace
 

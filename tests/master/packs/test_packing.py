@@ -1,7 +1,5 @@
 """Packing, deduplication and compaction on whole simulated clusters."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import replace

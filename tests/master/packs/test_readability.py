@@ -1,7 +1,5 @@
 """The verdict of `dfs status` agrees with what reading every file shows."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Recovery from dumps that are older than what has happened to packs, on simulated clusters."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace as replace_fields

@@ -1,7 +1,5 @@
 """Two-way tiers on whole simulated clusters. Days pass by jumps of the wall clocks."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 

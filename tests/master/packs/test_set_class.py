@@ -1,7 +1,5 @@
 """Changing the class of files on a whole simulated cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.client import classes

@@ -1,7 +1,5 @@
 """The pure policy of two-way tiers, and its records in the state machine."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Tiers on whole simulated clusters: what goes where, and what stays where it is."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.messages.cluster import ServerMode, SetServerMode

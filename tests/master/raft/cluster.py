@@ -6,13 +6,11 @@ an entry applied that no majority has on disk, masters that apply different thin
 index, two leases at a time. Each raises at once, in the node that broke the rule.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 import xxhash
@@ -28,8 +26,6 @@ from master.store import JOURNAL, META, Store
 from master.tables import STATE_TABLES
 from tests.master.raft.ledger import Add, Ledger, Sum
 from tests.simulation.world import SimEnv, World
-
-T = TypeVar("T")
 
 KEY = b"the key of a simulated cluster"
 STATE_FILE = "/data/state.mdb"
@@ -189,7 +185,7 @@ class Cluster:
         core = type("Core", (self.core_class,), {**watched, "transport_class": transport})
         self._node = type("Node", (self.node_class,), {"core_class": core})
 
-    def run(self, main: Callable[[], Awaitable[T]], *, limit_s: float = 600.0) -> T:
+    def run[T](self, main: Callable[[], Awaitable[T]], *, limit_s: float = 600.0) -> T:
         """Run the test; no node may have ended by itself."""
         result = self.world.run(main, limit_s=limit_s)
         fatal = [ending for ending in self.world.endings if ending[1].startswith("fatal")]

@@ -4,8 +4,6 @@ Its command is `Add`, its answer `Sum`. It keeps, per client, the last number an
 retry is not counted twice, and counts how often each numbered addition was really made.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

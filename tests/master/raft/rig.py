@@ -5,8 +5,6 @@ rig a subclass of `Core` or `PeerTransport` in which the method that closes the 
 pysyncobj would have done.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.config import Raft

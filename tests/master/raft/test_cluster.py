@@ -1,7 +1,5 @@
 """Raft nodes in the simulated world: elections, failover, slow disks, snapshots, members."""
 
-from __future__ import annotations
-
 import contextvars
 
 import pytest

@@ -5,8 +5,6 @@ reached (a batch of a few commands, a log of a few entries). The monitors of `cl
 the while.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import Counter

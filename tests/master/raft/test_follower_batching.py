@@ -1,7 +1,5 @@
 """What a commit costs: who is sent an entry at once, and what is written before the answer."""
 
-from __future__ import annotations
-
 import pytest
 
 from master.raft import RaftNode, formats

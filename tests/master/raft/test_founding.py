@@ -1,7 +1,5 @@
 """Every master of a new cluster learns of its founding."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from random import Random
 

@@ -4,8 +4,6 @@ Also the promises that hold each other up: stickiness, pre-vote, lease; and that
 durability waits for the flush.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.config import Raft

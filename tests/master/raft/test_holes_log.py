@@ -4,8 +4,6 @@ Every test runs twice: once with the remedy switched off, where the fault must a
 it is. So a remedy that is lost, and a test that could not fail, are both found.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The holes of pysyncobj 0.3.17 in what is on disk and how it is applied: open, and closed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Which group of masters a disk belongs to, as masters tell each other."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Members that come and go while something fails."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 

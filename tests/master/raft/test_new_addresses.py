@@ -1,7 +1,5 @@
 """Masters that get new addresses: one by one while the cluster runs, and all at once."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

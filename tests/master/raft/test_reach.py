@@ -1,7 +1,5 @@
 """Who may lead: a master that others cannot connect to at its registered address does not."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Code, Failure

@@ -1,7 +1,5 @@
 """The same nodes over real sockets, threads and LMDB: what the simulated world cannot show."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path

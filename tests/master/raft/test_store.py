@@ -1,7 +1,5 @@
 """The store: writes seen at once, durable together, scans that show one moment."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Fixtures of the state machine's tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.master.state.machine_driver import Driver

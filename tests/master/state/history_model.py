@@ -1,7 +1,5 @@
 """Random histories of the state machine, with a full copy of the rows for each snapshot."""
 
-from __future__ import annotations
-
 import stat
 from collections import Counter
 from collections.abc import Callable

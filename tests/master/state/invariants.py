@@ -1,7 +1,5 @@
 """What must hold of the whole state at any time: that `dfs fsck` finds nothing in it."""
 
-from __future__ import annotations
-
 from dfs.messages.checking import Severity
 from dfs.rules.namespace.tables import Tables
 from master.check.state import check_state

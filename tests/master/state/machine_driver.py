@@ -1,7 +1,5 @@
 """A state machine with a session, as tests drive it: one operation, one answer."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`Tables` in memory, for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sortedcontainers import SortedDict

@@ -1,7 +1,5 @@
 """Chunks: allocation, replicas, cuts, truncation small and large."""
 
-from __future__ import annotations
-
 import errno
 import random
 import stat

@@ -1,7 +1,5 @@
 """The masters' notes of files whose ends are told to chunks."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES

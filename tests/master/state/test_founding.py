@@ -1,7 +1,5 @@
 """The id of a founding begins at its level, and nothing of it is stored before."""
 
-from __future__ import annotations
-
 import msgspec
 
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap

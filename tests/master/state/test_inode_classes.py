@@ -1,7 +1,5 @@
 """The storage class of inodes and of their chunks, in the state machine."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

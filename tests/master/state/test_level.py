@@ -1,7 +1,5 @@
 """The state's level: it only rises, and what it allows begins with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Code, Failure

@@ -1,7 +1,5 @@
 """The machine as a whole: determinism (C7), and input that nobody should send."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """Snapshots keep their rows and chunks whatever happens, and keep nothing that they do not need."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import ROOT_INODE

@@ -1,7 +1,5 @@
 """Reading the state: lookup, listing directories while they change, the registry, the digest."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Quotas by the masters' state machine: what counts, what is refused, what is promised."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import BLOCK_BYTES, ROOT_INODE

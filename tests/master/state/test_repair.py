@@ -1,7 +1,5 @@
 """Commands that mend: whatever their values are they are answered, and what they refuse is left."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Replica sets: how they change, what is noted for deletion, and what operators say of servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.errors import Code, Failure

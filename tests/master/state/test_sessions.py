@@ -1,7 +1,5 @@
 """Sessions: every number once (C3), answers kept as long as they are needed and no longer."""
 
-from __future__ import annotations
-
 from dfs.errors import Code
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Done, Refused

@@ -1,7 +1,5 @@
 """What is removed, replaced or emptied is kept for a while, and comes back whole."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from typing import Any

@@ -1,7 +1,5 @@
 """A build that makes and deletes files all the time leaves no more than the rule says."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

@@ -1,7 +1,5 @@
 """A removed tree is kept whole, and comes back as it was when its removal began."""
 
-from __future__ import annotations
-
 import pytest
 
 from dfs.layout import ROOT_INODE

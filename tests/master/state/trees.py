@@ -1,7 +1,5 @@
 """A state machine with random trees, which removes and restores them as programs and leaders do."""
 
-from __future__ import annotations
-
 import stat
 from collections import deque
 from random import Random

@@ -4,8 +4,6 @@ It goes through the pages of every file on the disks. The test's model says whic
 which are in the trash. What a file needs is what a client is told to read for it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

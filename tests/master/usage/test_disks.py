@@ -1,7 +1,5 @@
 """The parts into which `dfs usage` divides the disks, compared with a look at simulated ones."""
 
-from __future__ import annotations
-
 import errno
 import random
 import re

@@ -1,7 +1,5 @@
 """The example of `docs/operate/space.md` on a simulated cluster with the default schedules."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

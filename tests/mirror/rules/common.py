@@ -1,7 +1,5 @@
 """The registry of scenes and mutants, and steps that several scenes take."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """M5 to M11: a wrong source, lack of space, drift, two writable sites, and the lag."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

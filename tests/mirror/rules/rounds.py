@@ -1,7 +1,5 @@
 """M1 to M4: what a round carries, how it lands, and that nothing else changes a mirror."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@
 `chance`. One module per family: what is struck.
 """
 
-from __future__ import annotations
-
 from tests.simulation.faults import (
     chunkservers,
     clients,

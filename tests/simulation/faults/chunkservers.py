@@ -1,7 +1,5 @@
 """Faults of the chunkservers. Those that take data away come alone (`Arena.harming`)."""
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

@@ -1,7 +1,5 @@
 """Faults of the clients' machines."""
 
-from __future__ import annotations
-
 import math
 import random
 

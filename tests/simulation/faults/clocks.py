@@ -5,8 +5,6 @@ followers elect nobody else, so their clocks may differ by a ninth; `RATE_MAX_OF
 whoever of the two is fast.
 """
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

@@ -1,7 +1,5 @@
 """Faults of everything at once."""
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

@@ -1,7 +1,5 @@
 """Faults of the clients' disk caches. None of them may show to a program."""
 
-from __future__ import annotations
-
 import errno
 import random
 

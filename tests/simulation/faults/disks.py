@@ -5,8 +5,6 @@ when a scrub has found it and all is whole again: damage that nobody has noticed
 to the next.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,7 +1,5 @@
 """The registry of fault kinds, and the strokes that several families share."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Faults of the network between two nodes of any kind that are not plain cuts."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import AsyncIterator

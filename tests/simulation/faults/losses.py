@@ -1,7 +1,5 @@
 """Losses that a cluster of three and three bears without anybody waiting for long."""
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

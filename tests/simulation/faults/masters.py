@@ -1,7 +1,5 @@
 """Faults of the masters: they bear all of them, and all at a time."""
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

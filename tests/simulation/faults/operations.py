@@ -1,7 +1,5 @@
 """What operators do while clients work. One order at a time, as operators do."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

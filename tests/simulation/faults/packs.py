@@ -1,7 +1,5 @@
 """Faults that aim at packs, and at the steps of the jobs on them (`job_steps`)."""
 
-from __future__ import annotations
-
 import random
 
 from dfs.rules.chunk.handles import is_of_pack

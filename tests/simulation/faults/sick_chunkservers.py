@@ -1,7 +1,5 @@
 """One chunkserver is slow, hung or unsteady, or all are busy. Each fault checks for progress."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import AsyncIterator

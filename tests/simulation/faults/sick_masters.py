@@ -1,7 +1,5 @@
 """One master is slow, hung or unsteady. Each fault checks that a sound one takes over the work."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

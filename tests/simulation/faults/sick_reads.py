@@ -1,7 +1,5 @@
 """A replica or a cache's disk is slow or hangs. Each fault checks that a reader goes on."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Faults that wait for a step in the taking of a snapshot: by chance few would hit one."""
 
-from __future__ import annotations
-
 import random
 
 from tests.simulation.arena import Arena

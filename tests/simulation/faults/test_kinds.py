@@ -1,7 +1,5 @@
 """Every kind of fault can happen."""
 
-from __future__ import annotations
-
 from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES
 

@@ -3,8 +3,6 @@
 A handler runs in the task that has sent its request. Errors are raised as `FUSEError`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import stat
 import struct

@@ -1,7 +1,5 @@
 """The system calls on an open file of a simulated kernel. All raise FUSEError."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -3,8 +3,6 @@
 Names are not cached, and inodes are never forgotten. `tests/leases/locking_kernel.py` has names.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import random

@@ -3,8 +3,6 @@
 That of a local cluster's owner needs real users: see `tests/coherence/test_local_user.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

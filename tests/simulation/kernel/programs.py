@@ -4,8 +4,6 @@ They share three kinds of files: a table of records and counters, a log to which
 file that one of them resizes. `tests.coherence.history` has the rules that they keep to.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import struct

@@ -1,7 +1,5 @@
 """From a seed to a plan of mounts, programs and faults, and from the plan to its history."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs a directed test on mounts with simulated kernels, which share one file."""
 
-from __future__ import annotations
-
 import os
 from contextlib import AsyncExitStack
 from dataclasses import replace

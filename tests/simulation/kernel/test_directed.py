@@ -1,7 +1,5 @@
 """What a file costs a program that has it to itself, and races that seeds rarely reach."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

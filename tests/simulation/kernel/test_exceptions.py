@@ -3,8 +3,6 @@
 Each test shows the wrong result. `tests/fuse/test_kernel_limits.py` has those of the real kernel.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

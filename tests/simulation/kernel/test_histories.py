@@ -1,7 +1,5 @@
 """Programs on mounts with simulated kernels see one file system, and no mutant gets past them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.coherence.checker import violations

@@ -1,7 +1,5 @@
 """Stores into mappings reach other mounts, and the next holder of a lock sees all changes."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from functools import partial

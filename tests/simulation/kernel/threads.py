@@ -3,8 +3,6 @@
 A thread may lose its processor at each `step`. Nothing else lets time pass, but waits and requests.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, copy_context

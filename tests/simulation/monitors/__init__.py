@@ -4,8 +4,6 @@ A monitor taps the real classes (`taps.Taps`) and calls `stage.broken` the momen
 broken. `MONITORS` names them all; every run has all of them.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from tests.simulation.monitors.bounds import BoundsMonitor

@@ -4,8 +4,6 @@ Proposals and batches of the masters, their inboxes, calls and bytes under way o
 windows of the chains, replicas held open. Bounds come from each node's own configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

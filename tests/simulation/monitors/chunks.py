@@ -6,8 +6,6 @@ the same chunk may have changed are passed over. Nor is anything asked of a disk
 harmed, or of a link that was down in between and had not been asked to sync.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ when its server stopped serves nobody before it was settled; and what was settle
 has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 The last of the monitors to finish, since nothing serves any more after it.
 """
 
-from __future__ import annotations
-
 import trio
 
 from dfs.runtime import Env

@@ -5,8 +5,6 @@ answers from it or takes its lease for valid. And once a session is fenced off, 
 reaches a replica any more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 
 from chunkserver.writes.fence import Fence

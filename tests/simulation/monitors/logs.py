@@ -5,8 +5,6 @@ Neither is an error or the end of a node in a run without faults. What dead node
 way out is of no concern, unless it is of a type that only a mistake in the code raises.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ machines.rebuilt  a piece is not rebuilt on the machine of another one
 `packs.redundant` judges new bodies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

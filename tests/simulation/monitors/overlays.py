@@ -5,8 +5,6 @@ overlays.durable  a block is durable on an overlay's replicas when it stops bein
 overlays.blocks   a new overlay's extent counts the borrowed blocks
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from dfs.client.chunks import overlays

@@ -12,8 +12,6 @@ The first four look at the disks when the leader proposes a commit. A disk that 
 is passed over. The others look at every master's state as it changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -5,8 +5,6 @@ at the disks' media, so that it sees what broken code in between does. Knows all
 their lives. What the state's contents are is left to `states`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

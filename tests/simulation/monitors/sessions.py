@@ -5,8 +5,6 @@ is for `master.leases` to decide, which waits for the end of the leases. A clien
 others hold, or has changed it by itself, is in error; none of ours ever is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ A disk that a fault has harmed is passed over. This monitor also tells the steps
 whoever waits for them (`Stage.taking`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 

@@ -3,8 +3,6 @@
 A digest is kept by index, over all masters and all their lives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from master.raft import RaftNode

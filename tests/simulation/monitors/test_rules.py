@@ -1,7 +1,5 @@
 """Rules that no mutant breaks first: another one always shows it before. Each fires here."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@
 Their own modules, by area, register them when they are imported.
 """
 
-from __future__ import annotations
-
 from tests.simulation.mutants import (
     agreement,
     busy_peers,

@@ -1,7 +1,5 @@
 """More broken masters: votes, answers, what is applied, late messages, snapshots (H2, H3, H9)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

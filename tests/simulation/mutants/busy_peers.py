@@ -1,7 +1,5 @@
 """Callers that take a busy peer, or their own delay, for the peer's silence."""
 
-from __future__ import annotations
-
 from dfs.net.rpc import Connection, Pool
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps

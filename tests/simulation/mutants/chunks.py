@@ -1,7 +1,5 @@
 """Broken chunkservers, and broken decisions about replicas: chains, syncs, versions, settling."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Broken clients: what is flushed, sent again, remembered."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any

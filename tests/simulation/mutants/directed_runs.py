@@ -1,7 +1,5 @@
 """Shows that a directed test finds its mutant."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path

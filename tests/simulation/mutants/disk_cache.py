@@ -1,7 +1,5 @@
 """Broken disk caches: what is trusted, and what is stored."""
 
-from __future__ import annotations
-
 from dfs.client.disk_cache import file, validation
 from dfs.client.disk_cache import format as formats
 from dfs.client.disk_cache.cache import DiskCache, is_current

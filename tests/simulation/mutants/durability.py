@@ -1,7 +1,5 @@
 """Repair that is too slow, that scatters chunks, or that relies on the wrong servers."""
 
-from __future__ import annotations
-
 from chunkserver.resync.peers import Peers
 from dfs.config import growing
 from master.chunks import copysets, repair_plan, sound_sets

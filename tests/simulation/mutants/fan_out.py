@@ -1,7 +1,5 @@
 """Broken rules of writes that go to all replicas at once, and of answers without a task."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from chunkserver.data_path import DataPath

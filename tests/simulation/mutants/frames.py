@@ -1,7 +1,5 @@
 """Broken frames in packs: which are sent, and what small reads rely on."""
 
-from __future__ import annotations
-
 from chunkserver.packs import reader
 from chunkserver.packs.stored_ranges import _Range
 from dfs.client.chunks import batched_reads

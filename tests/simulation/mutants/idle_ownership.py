@@ -1,7 +1,5 @@
 """Broken returns of idle ownership: never made, made too early, or overtaken by a grant."""
 
-from __future__ import annotations
-
 from dfs.client.locks import FileLocking
 from dfs.client.rows.idle_ownership import IdleOwnership
 from tests.simulation.mutants.kinds import directed

@@ -1,7 +1,5 @@
 """What a mutant is, and the registry."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

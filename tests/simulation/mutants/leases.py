@@ -1,7 +1,5 @@
 """Broken leases: old rows believed, changes given up uncommitted, leaders that do not ask."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

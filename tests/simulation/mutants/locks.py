@@ -1,7 +1,5 @@
 """Broken file locks: given twice, forgotten, waited for for ever."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sessions that end in the middle of something, and take too little of it along."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Masters that forget which chunkservers share a machine."""
 
-from __future__ import annotations
-
 from master.chunks import placement, repair_plan
 from master.packs import layouts
 from master.packs.rebuilding import Rebuilding

@@ -1,7 +1,5 @@
 """Broken state: exactly once, names, links, deletions, sessions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

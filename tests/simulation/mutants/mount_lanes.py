@@ -1,7 +1,5 @@
 """Broken rules of a mount's grants. The carrier's are broken in its twin."""
 
-from __future__ import annotations
-
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.file.open_file import OpenFile
 from dfs.client.file.snapshot_file import SnapshotFile

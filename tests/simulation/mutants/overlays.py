@@ -1,7 +1,5 @@
 """Broken overlays: what is borrowed, and when a block stops being borrowed."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from typing import Any
 

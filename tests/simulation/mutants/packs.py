@@ -1,7 +1,5 @@
 """Broken packs: what is packed, when it replaces the old form, how it is read and repaired."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

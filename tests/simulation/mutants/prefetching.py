@@ -1,7 +1,5 @@
 """Broken read-ahead across files: bytes that are used although their file has changed."""
 
-from __future__ import annotations
-
 from dfs.client.prefetch.prefetcher import Prefetcher
 from tests.simulation.mutants.kinds import mutant
 from tests.simulation.taps import Taps

@@ -1,7 +1,5 @@
 """Processes that end badly, or do not: tasks left behind, mistakes on the way out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import copy_context
 from typing import Any

@@ -1,7 +1,5 @@
 """Broken queues for files and locks: places that are lost, and dead members that keep theirs."""
 
-from __future__ import annotations
-
 import math
 
 from master.leases.queued_requests import QueuedRequests

@@ -1,7 +1,5 @@
 """Broken masters: durability, elections, leases, the log, snapshots (holes H1 to H20)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """More broken chunkservers: order, intents, fences, damage; and what masters believe of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Faults in what saves seeks. The tests are in `test_seeks.py`."""
 
-from __future__ import annotations
-
 from chunkserver.disk import indexing
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.disk_choice import DiskChoice

@@ -1,7 +1,5 @@
 """Broken rules of a chunkserver's lanes. Those that the C enforces are broken in its twin."""
 
-from __future__ import annotations
-
 from chunkserver.access.admission import ChunkserverAdmission
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.chunk_queues import ChunkQueues

@@ -1,7 +1,5 @@
 """Broken sessions: answers kept, what is open, when they end."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

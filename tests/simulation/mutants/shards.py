@@ -1,7 +1,5 @@
 """Broken rules of shards. `tests/shards` has a mutant for each of the narrower ones."""
 
-from __future__ import annotations
-
 from dfs.admin import volumes
 from dfs.client.shards import crossings
 from dfs.client.shards.removals import RemovalOrder

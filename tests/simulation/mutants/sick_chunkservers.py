@@ -1,7 +1,5 @@
 """Servers and clients that misjudge slow, hung or busy chunkservers."""
 
-from __future__ import annotations
-
 from chunkserver.control.epochs import DiskEpochs
 from chunkserver.data_path import DataPath
 from chunkserver.disk.disk_scans import DiskScans

@@ -1,7 +1,5 @@
 """Broken rules for masters that are slow, hung or busy."""
 
-from __future__ import annotations
-
 from master.health import master_probes, masters
 from master.health.master_watch import MasterWatch
 from master.leadership import Leadership

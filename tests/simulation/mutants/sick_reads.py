@@ -1,7 +1,5 @@
 """Broken rules for the choice of a replica, for hedged reads, and for a sick cache disk."""
 
-from __future__ import annotations
-
 from dfs.client.chunks import hedging
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.servers import Servers

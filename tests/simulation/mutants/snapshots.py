@@ -1,7 +1,5 @@
 """Broken snapshots: the pause of writers, frozen chunks, and the records of the past."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace

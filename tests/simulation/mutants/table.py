@@ -3,8 +3,6 @@
 The manual's build puts it into `docs/internals/mutants.md`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Broken borders of volumes. `tests/volumes` has a mutant for each of the narrower rules."""
 
-from __future__ import annotations
-
 from master.access import rows, service
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules

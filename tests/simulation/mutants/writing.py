@@ -1,7 +1,5 @@
 """More broken clients: what fsync covers, what is committed, what readers see."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from chunkserver.disk.store import Store

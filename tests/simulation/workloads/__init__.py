@@ -3,8 +3,6 @@
 `WORKLOADS` names them all; a profile (`profiles.py`) chooses among them.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from dfs.client import Client

@@ -7,8 +7,6 @@ and then somebody cuts a file, which is a write of zeros to all blocks behind th
 somebody keeps a file open and syncs write after write near its end, so that these fan out.
 """
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -5,8 +5,6 @@ and knows what each holds. Others read along: at each place they find what was t
 or nothing.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from dataclasses import dataclass, field

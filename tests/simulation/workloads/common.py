@@ -1,7 +1,5 @@
 """What workloads share: their pace, and which errors a client may be told."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

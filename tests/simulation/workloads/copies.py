@@ -3,8 +3,6 @@
 So their data travels in batches. Every file is checked like a log of a few records.
 """
 
-from __future__ import annotations
-
 import random
 
 from dfs.client import Client

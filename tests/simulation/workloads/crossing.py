@@ -4,8 +4,6 @@ Movers move their files between the volumes as mv(1) does. The operator makes an
 and takes snapshots. The watcher looks at all of it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

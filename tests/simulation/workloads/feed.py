@@ -6,8 +6,6 @@ At each cursor a copy must equal the leader's rows, if these are still at it. At
 equal a walk.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

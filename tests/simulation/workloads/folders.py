@@ -3,8 +3,6 @@
 So files are prefetched, and some of them change before their reader comes to them.
 """
 
-from __future__ import annotations
-
 import random
 
 from dfs.client import Client, OpenFile

@@ -5,8 +5,6 @@ they hold. Nobody waits for ever: who would wait for himself is told so, and at 
 are free, those of dead clients too.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ session was lost: synced), at most those that were written. A client that is kil
 session, leaves such a prefix too (C4).
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from dataclasses import dataclass

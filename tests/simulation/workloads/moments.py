@@ -5,8 +5,6 @@ the end, so its directory is left as it was after the last change that was commi
 of earlier and later names.
 """
 
-from __future__ import annotations
-
 import stat
 
 from dfs.client import Client

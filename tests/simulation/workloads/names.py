@@ -5,8 +5,6 @@ they are judged alone. An operation whose session was lost ends with `UNKNOWN`: 
 before its client was told so, or never will (exactly once, beyond the end of a session).
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager

@@ -6,8 +6,6 @@ EEXIST or ENOENT of a client's own repeated request, has no place in any order. 
 at everything at the end is part of the history.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ that was not. What a gateway answered is durable; one that died may have left an
 object under its name.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections import defaultdict

@@ -8,8 +8,6 @@ Others only read, from handles opened after all was written, since two clients w
 need not see each other's writes at once.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ snapshots. Anybody reads it. A few cells in each block are watched: each shows i
 value or a later one, whatever has happened to the cells beside it.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from dataclasses import dataclass, field

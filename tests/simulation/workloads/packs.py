@@ -5,8 +5,6 @@ each change. Anybody reads any file. One that nobody has changed during the read
 its bytes, and give no error. A file whose change has failed is not judged any more.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import random

@@ -6,8 +6,6 @@ stay as it is, and snapshots must go on. The other workloads notice changes of t
 It names none of its own chunks, since the run's checks would report what it can do to its own data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice

@@ -8,8 +8,6 @@ is as it was; or it gets a new one, and then
 - the masters have let go of them: what was unlinked is gone at the end, the old session too.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 

@@ -9,8 +9,6 @@ A story is not judged once its changes may be lost with a session, the power or 
 a sync of all its files succeeds at its end, the present must have all of it.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import random

@@ -5,8 +5,6 @@ so that changes wait for each other and go out in one message; subtrees are rena
 tree that was torn down leaves nothing: its last rmdir succeeds, and its place is empty at the end.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Iterator

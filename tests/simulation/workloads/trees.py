@@ -5,8 +5,6 @@ A client that was killed, or has lost its session, begins a new tree. The old on
 at one of its moments (`moments`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

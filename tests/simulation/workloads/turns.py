@@ -4,8 +4,6 @@ Who opens a file sees exactly what the one before left: what was cut off never c
 grows shows zeros, streams are whole across the ends of chunks.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ chunkservers meanwhile. Shared files are used by one client at a time, opened an
 who opens must see what the one before closed. All choices come from one seed.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Awaitable, Callable

@@ -8,8 +8,6 @@ Faults: errors per path, a full disk, slow reads and syncs, flipped bits, a cras
 or operation.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

@@ -12,7 +12,7 @@ import logging
 import math
 import random
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 import outcome
 import trio
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 LANE_LIMIT = 8
 _BLOCKING_MIN_S = 20e-6
@@ -53,7 +52,7 @@ class SimRandom:
     def randrange(self, stop: int) -> int:
         return self._source.randrange(stop)
 
-    def shuffled(self, items: list[T]) -> list[T]:
+    def shuffled[T](self, items: list[T]) -> list[T]:
         copy = list(items)
         self._source.shuffle(copy)
         return copy
@@ -117,7 +116,7 @@ class SimEnv:
         """Let the blocking work that runs just now read on the clock what it has taken so far."""
         self.clock.thread_ahead_s = self._blocking_cost_s or 0.0
 
-    async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_blocking[T](self, work: Callable[[], T], lane: str = "") -> T:
         """Inline, between a random virtual delay and the time that its syncs take."""
         self.check_alive()
         if lane not in self._lanes:
@@ -133,10 +132,10 @@ class SimEnv:
             self.check_alive()
             return result.unwrap()
 
-    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+    async def run_short[T](self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
         return await self.run_blocking(work, lane)
 
-    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+    async def run_abandonable[T](self, work: Callable[[], T], lane: str = "") -> T:
         """As `run_blocking`, but its waits can be cancelled."""
         await self._timeline.sleep(self._chance.uniform(_BLOCKING_MIN_S, _BLOCKING_MAX_S))
         await self.disk.until_it_works(lane)
@@ -147,7 +146,7 @@ class SimEnv:
         self.check_alive()
         return result.unwrap()
 
-    def _inline(self, work: Callable[[], T]) -> tuple[outcome.Maybe[T], float]:
+    def _inline[T](self, work: Callable[[], T]) -> tuple[outcome.Maybe[T], float]:
         if self._blocking_cost_s is not None:
             raise RuntimeError("blocking work does not nest")
         self._blocking_cost_s = 0.0

@@ -9,8 +9,6 @@ Steps are counted by an instrument, as one begins: `reschedule` is called in the
 (trio walks over the tasks that wait for an event), where no node can be ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar

@@ -13,8 +13,6 @@ drop attempts to connect to a node, while streams that there are go on. A crash 
 `reset` ends streams with ECONNRESET at the other end, after what was in flight.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -5,8 +5,6 @@ Sorting each batch of tasks does not hide this, because a cancellation has effec
 runs: a cancelled call tells its peer at once, and may find the connection broken and end it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

@@ -7,8 +7,6 @@ Invariant: tasks run in the same order and at the same times as without the shor
 `test_determinism` compares the traces. They rely on the pinned release of trio.
 """
 
-from __future__ import annotations
-
 import contextlib
 import operator
 from collections.abc import Callable, Iterator

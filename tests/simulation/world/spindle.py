@@ -1,7 +1,5 @@
 """A disk with one arm: requests wait for each other, and it keeps counters as the kernel does."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from dfs.runtime.disk import DeviceActivity

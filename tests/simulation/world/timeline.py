@@ -5,8 +5,6 @@ callbacks (message deliveries, wake-ups), which costs a fifth of a task or cance
 A node's clock has an offset and a rate: nodes disagree about the time, as machines do.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import math

@@ -6,8 +6,6 @@ too; both its switches are needed (`_ALLOW_DETERMINISTIC_SCHEDULING` sorts each 
 age, the seed shuffles it). `ordering` fixes the order of cancellations.
 """
 
-from __future__ import annotations
-
 import contextvars
 import logging
 import math
@@ -15,7 +13,7 @@ import random
 import struct
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import outcome
 import trio
@@ -33,7 +31,6 @@ from tests.simulation.world.timeline import NodeClock, Timeline
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 # Takes the node's Env and, for `World.start`, a keyword `task_status` with a default (which
 # `restart` leaves alone).
 NodeMain = Callable[..., Awaitable[None]]
@@ -72,7 +69,7 @@ class World:
 
     # -- the run
 
-    def run(self, main: Callable[[], Awaitable[T]], *, limit_s: float = LIMIT_S) -> T:
+    def run[T](self, main: Callable[[], Awaitable[T]], *, limit_s: float = LIMIT_S) -> T:
         """Run the test's own task on the virtual clock, then end all nodes.
 
         Raises what `main` raised, the first exception of a node's task, `Deadlock`, or
@@ -89,7 +86,7 @@ class World:
             raise self._failure
         return result.unwrap()
 
-    async def _run(self, main: Callable[[], Awaitable[T]]) -> outcome.Maybe[T]:
+    async def _run[T](self, main: Callable[[], Awaitable[T]]) -> outcome.Maybe[T]:
         async with trio.open_nursery() as self._nursery:
             try:
                 result: outcome.Maybe[T] = await outcome.acapture(main)

@@ -4,8 +4,6 @@ Python imports this module at its start if it is on PYTHONPATH. The file DFS_KIL
 `STEPS`, and "before" or "after". The process that gets there first removes the file, and dies.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """What file permissions let a user do: on a mount, in the trash, and in snapshots."""
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -1,7 +1,5 @@
 """A question about access, and the answers to it."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from dataclasses import dataclass

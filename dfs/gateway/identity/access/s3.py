@@ -1,7 +1,5 @@
 """What S3 would answer. It runs the checks of a real request, and stops before the work."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """In a bucket that was added, S3 shows no more than the file permissions would on a mount."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterable
 

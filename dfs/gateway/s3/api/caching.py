@@ -4,8 +4,6 @@ An uploader can store any `Cache-Control` with an object, also with a private on
 is judged by who has asked, and by what has admitted the request.
 """
 
-from __future__ import annotations
-
 from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import authorization

@@ -1,7 +1,5 @@
 """One request in progress: who sends it, what it asks for, and whether that is permitted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Cross-origin requests (CORS): what web pages may do, by the bucket's rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.gateway.s3 import xml

@@ -3,8 +3,6 @@
 Invariant: whoever is refused learns nothing of it, and the audit trail records no use of it.
 """
 
-from __future__ import annotations
-
 import os
 
 from dfs.client import origin

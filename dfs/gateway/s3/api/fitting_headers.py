@@ -1,7 +1,5 @@
 """Gives a file that was not written through S3 the headers that fit its name and its bytes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

@@ -1,7 +1,5 @@
 """The call that web pages use to upload: PostObject."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from urllib.parse import urlencode
 

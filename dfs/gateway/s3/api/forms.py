@@ -5,8 +5,6 @@ A user with a key signs a policy that says which fields are allowed. The page se
 signature.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

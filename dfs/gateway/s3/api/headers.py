@@ -1,7 +1,5 @@
 """Headers about objects: descriptions, conditions and ranges."""
 
-from __future__ import annotations
-
 from urllib.parse import parse_qsl
 
 from dfs.gateway.s3.api.call import Call

@@ -1,7 +1,5 @@
 """The calls that list buckets, objects and versions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import suppress

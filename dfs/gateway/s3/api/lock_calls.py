@@ -1,7 +1,5 @@
 """The calls for locks of single objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -1,7 +1,5 @@
 """The calls for single objects: reading, writing, copying, and what is stored beside the bytes."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing

@@ -6,8 +6,6 @@ body (length, MD5, SHA-256, checksums) is checked when its last byte has arrived
 body is written to may get its name only after `pieces` has ended.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import AsyncIterator

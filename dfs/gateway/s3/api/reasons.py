@@ -1,7 +1,5 @@
 """The sentences with which `Call` says what has decided about a request. Pure."""
 
-from __future__ import annotations
-
 from dfs.gateway.s3.auth.authorization import Policy
 from dfs.gateway.s3.auth.policy.parser import PLACE
 

@@ -1,7 +1,5 @@
 """The calls that remove objects."""
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the operation of a request by its method, path and query."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 
 from dfs.gateway.s3.api import (

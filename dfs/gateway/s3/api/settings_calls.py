@@ -4,8 +4,6 @@ Most configurations are documents that are checked, stored with the bucket, and 
 Other modules apply them (`authorization`, `cors`, `lifecycle`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ As in MinIO, it has the address of S3, and there are no roles: a temporary key a
 user, whatever RoleArn says. Parameters come in a form or in the query.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Awaitable, Callable, Mapping

@@ -4,8 +4,6 @@ A read is refused only for an extension that changes what it returns. Proxies, t
 add names of their own, which ask for nothing, and are left alone.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The calls for multipart uploads."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any

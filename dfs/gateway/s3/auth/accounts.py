@@ -7,8 +7,6 @@ document.
 Whoever changes an account or enables a key calls `follow` afterwards.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

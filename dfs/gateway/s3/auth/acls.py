@@ -1,7 +1,5 @@
 """Access control lists in requests: canned ones, headers and documents."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.gateway.s3 import xml

@@ -3,8 +3,6 @@
 Pure. These rules can only restrict. They cannot grant what the file system refuses to the user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ They have the syntax of bucket policies, without a Principal. They grant nothing
 the permission of the key's user, and also an Allow from each policy of the key.
 """
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 

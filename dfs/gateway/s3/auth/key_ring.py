@@ -16,8 +16,6 @@ There are two more documents:
 `revoked-keys/KEY` has the time in ns by which that temporary key expires anyway.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Access keys, the users who have them, and the identity behind a request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

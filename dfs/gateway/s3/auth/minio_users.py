@@ -4,8 +4,6 @@ The input is the zip of `mc admin cluster iam export`. No key gets more than it 
 cannot be kept is named.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import zipfile

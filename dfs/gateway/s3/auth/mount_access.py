@@ -7,8 +7,6 @@ the policy denies to anybody opens the directory for nobody. Named users get ent
 directory's ACL. Everybody else is covered by its mode.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Set
 from dataclasses import dataclass

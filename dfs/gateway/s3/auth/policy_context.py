@@ -3,8 +3,6 @@
 Keys are in lower case here. A key without values counts as missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Log messages that a gateway writes only once. Otherwise every request would repeat them."""
 
-from __future__ import annotations
-
 import logging
 
 from dfs.gateway.s3.auth.authorization import Policy

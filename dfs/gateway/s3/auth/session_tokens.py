@@ -6,8 +6,6 @@ gateways know. So the access key authenticates the token, neither reveals a secr
 parent's holder can make a temporary key without the audit trail's knowledge.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

@@ -3,8 +3,6 @@
 Pure. The rules are those of "Signing and Authenticating REST Requests" in the S3 API reference.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -4,8 +4,6 @@ Pure. The rules are Amazon's ("Authenticating Requests: AWS Signature Version 4"
 reference). Tests compare this with botocore.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

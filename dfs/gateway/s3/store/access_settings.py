@@ -5,8 +5,6 @@ AclsBoundSince      a time in ns. Objects from before it that belong here say so
 LifecycleCaller     [uid, gid, further groups]: who has put the lifecycle rules
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ objects (`sections`). So no walk through the tree meets them. Only the shards th
 are asked, and no permission is checked.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import NamedTuple
 

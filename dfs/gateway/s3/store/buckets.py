@@ -14,8 +14,6 @@ their shard, so a bucket that has them takes only a directory there.
 If `/s3` is a spread directory, each new bucket is a volume.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import re

@@ -5,13 +5,10 @@ nearest one with a quota on the key's path, or else the bucket's. A gateway that
 change and its charge leaves a wrong sum, which the next `recount` corrects.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
@@ -25,7 +22,6 @@ from dfs.messages.operations import ChargeDirectory
 from dfs.messages.quotas import GetQuotas, Quotas
 from dfs.rules.namespace.paths import HIDDEN
 
-T = TypeVar("T")
 _NOBODY = 0  # as the holder of a charge
 
 
@@ -43,7 +39,7 @@ class Charges:
             async with self._changing:
                 await self._charge(holder, more_bytes)
 
-    async def exempting(self, section: Section, key: str, work: Callable[[], Awaitable[T]]) -> T:
+    async def exempting[T](self, section: Section, key: str, work: Callable[[], Awaitable[T]]) -> T:
         """Do the work. If the quota refuses it, repeat it while old versions do not count.
 
         So a version can become current again, however full the quota is of other versions.

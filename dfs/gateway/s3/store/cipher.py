@@ -8,8 +8,6 @@ copies of files work as usual. The cluster's own checksums detect changed bytes.
 A part that is sent again gets another salt. So no key ever encrypts two different texts.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import struct

@@ -8,8 +8,6 @@ names mean STANDARD unless a class has that name, and so does any name until roo
 Classes are never removed or renamed, so only a name or number that is unknown needs a new list.
 """
 
-from __future__ import annotations
-
 from dfs.client import Client, classes
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import directories

@@ -5,8 +5,6 @@ Those of other ids are unwrapped when a request needs them. Nothing falls back t
 secret: without its key a request gets 503 (K4).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 

@@ -7,8 +7,6 @@ directory itself, puts an object in its place, or deletes the bucket. For S3 a b
 objects is empty, even if it has directories.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

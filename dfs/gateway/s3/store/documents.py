@@ -17,17 +17,11 @@ They are below `/.dfs-s3`, which only root may enter:
 The last two are in the shard of their objects (`sections`).
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from dfs.files import documents
 from dfs.gateway.s3.errors import S3Error
 
-T = TypeVar("T")
 
-
-class Documents(documents.Documents[T]):
+class Documents[T](documents.Documents[T]):
     """Documents whose errors are those of S3."""
 
     def _too_busy(self) -> Exception:

@@ -4,8 +4,6 @@ The mark's value is the bucket's name. While a walk sets or removes marks, that 
 `UNFINISHED` behind it, so that the hourly repair completes an interrupted one.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

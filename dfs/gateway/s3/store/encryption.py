@@ -10,8 +10,6 @@ A bucket may have a default for requests that do not ask for encryption. An encr
 file with the encrypted bytes, which `dfs.files.s3_rules` guards.
 """
 
-from __future__ import annotations
-
 import binascii
 import hashlib
 import hmac

@@ -4,8 +4,6 @@ A rule names a webhook that root has set up (`dfs s3 webhook add`), in the place
 queues and topics. The messages have Amazon's format. Pure.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote_plus
 

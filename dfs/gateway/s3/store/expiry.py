@@ -1,7 +1,5 @@
 """Carries out the lifecycle rules of all buckets. One gateway at a time does this (`election`)."""
 
-from __future__ import annotations
-
 import logging
 import stat
 from dataclasses import replace

@@ -6,8 +6,6 @@ cannot change on a mount: those of the bucket's owner, and those made for object
 of the files themselves still count.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator

@@ -12,8 +12,6 @@ Invariants:
 - A change is written only after the service has answered all its requests.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 

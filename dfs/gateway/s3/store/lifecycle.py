@@ -1,7 +1,5 @@
 """Lifecycle rules: when objects and old versions change class, and when they or uploads go."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -4,8 +4,6 @@ Users with a permission for it may bypass the mode GOVERNANCE. Nobody can bypass
 even root's key.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from dfs.gateway.s3 import xml

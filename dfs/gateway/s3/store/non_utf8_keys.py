@@ -5,8 +5,6 @@ listing. So a program may ask for a key that no file has. The gateway then takes
 shown like that, if there is exactly one.
 """
 
-from __future__ import annotations
-
 from dfs.errors import Failure
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import Bucket

@@ -11,8 +11,6 @@ The format is:
     X-Dfs-Signature-256: sha256=HMAC-SHA256(the webhook's secret, the body), in hexadecimal
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import logging

@@ -4,8 +4,6 @@ A record that gives anybody rights names its bucket. Those of earlier releases g
 pass over each bucket (`upkeep`). After that, an older file without it has come from elsewhere.
 """
 
-from __future__ import annotations
-
 from dfs.gateway.s3.store.access_settings import ACLS_BOUND_SINCE
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.record import Found, Grant, Lock

@@ -5,8 +5,6 @@ file gets its name when it is complete and durable. So under a name there is alw
 object or the whole new one, through S3 and through a mount.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -4,8 +4,6 @@ Not every key of S3 can be a path. Names that are empty, . or .. are refused, an
 reserved for gateways.
 """
 
-from __future__ import annotations
-
 import re
 
 from dfs.gateway.s3.errors import S3Error

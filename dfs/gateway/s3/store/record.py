@@ -13,8 +13,6 @@ The description of the encryption also holds for copies of the file. A copy with
 its last change has the same bytes. For other files the bytes have to be examined (`restored`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 

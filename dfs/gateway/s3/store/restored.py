@@ -11,8 +11,6 @@ not encrypted if it does not look like encrypted data, or if a mount has written
 that S3 had made.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from contextlib import aclosing

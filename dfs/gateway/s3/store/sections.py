@@ -10,8 +10,6 @@ There `settings` is a `Top` as JSON, by which an erasure finds the records of a 
 the name keeps a later bucket of that name from getting them.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Every gateway does this at its start and once an hour. Each step can be repeated.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Iterator

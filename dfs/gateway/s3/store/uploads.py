@@ -17,8 +17,6 @@ object. So if a gateway dies then, another one does not complete the upload agai
 overwrite a newer object.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from collections.abc import AsyncIterator

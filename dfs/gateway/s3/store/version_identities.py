@@ -8,8 +8,6 @@ a `FileIdentity` as JSON, with the copy as its `holder`. So the attribute means 
 that inherits it.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ record, if only an empty one: the checks pass over all that has none. Earlier re
 so the hourly repair walks through each bucket once, and then sets `_WALKED` at its top.
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import ignoring

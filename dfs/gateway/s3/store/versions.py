@@ -11,8 +11,6 @@ The name of an `n` has no time. Instead it has a number that sorts it before all
 inode.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -8,8 +8,6 @@ A listing may begin at any key. Directories whose name is the beginning of that 
 follow, if a byte lower than `/` comes next in the key. These are looked up.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The page that says who may do what to a path, and lists what is open to everybody."""
 
-from __future__ import annotations
-
 import os
 
 from dfs.errors import Failure

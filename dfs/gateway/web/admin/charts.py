@@ -4,8 +4,6 @@ One gateway takes a `Sample` every five minutes, if there is an administrator. `
 those of a day, counted from 1970.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The pages about the cluster: its health, servers and disks, and clients."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from dfs.admin import overview, reserves, sessions

@@ -3,8 +3,6 @@
 Only a browser's session counts, never a token.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial

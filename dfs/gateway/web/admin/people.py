@@ -1,7 +1,5 @@
 """The pages about people and team folders."""
 
-from __future__ import annotations
-
 import os
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """The pages about snapshots, storage classes and the second site."""
 
-from __future__ import annotations
-
 import os
 
 from dfs.admin import storage_classes

@@ -1,7 +1,5 @@
 """The pages about those who share the cluster: their credentials, and the load that they cause."""
 
-from __future__ import annotations
-
 from dfs.admin import credentials, top
 from dfs.client.shards.isolation import note_missed
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values

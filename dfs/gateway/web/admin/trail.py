@@ -1,7 +1,5 @@
 """The page of the audit trail, and its export for spreadsheets."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

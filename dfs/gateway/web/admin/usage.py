@@ -1,7 +1,5 @@
 """The page of `dfs usage`: who fills the cluster, and when it will be full."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Comments are for those who read a file by their own right, or by a share for com
 A comment is removed by its author, or by the file's owner.
 """
 
-from __future__ import annotations
-
 import errno
 from datetime import datetime
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The bytes of whole files, by id and by path: downloads and PUTs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 

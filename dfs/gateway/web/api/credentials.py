@@ -4,8 +4,6 @@ A token with a limit of any kind can do none of this, or it could make one witho
 Removing a token ends the tokens and shares that were made with it.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Annotated, Literal
 

@@ -4,8 +4,6 @@ They have addresses of their own, and unknown parameters are refused. So no gate
 answers a query of which it has ignored a filter.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from datetime import datetime

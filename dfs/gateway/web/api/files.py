@@ -1,7 +1,5 @@
 """The calls that describe, list, create, rename and move files and folders."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Jobs: work on many files that goes on after its request. The client chooses the job's UUID."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The limits and the caching of a link, as REST takes and checks them."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -3,8 +3,6 @@
 It is apart from listings, so that a page pays only for the rows that are visible.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The calls for one's notices. A token for one folder gets none: they name other files."""
 
-from __future__ import annotations
-
 import errno
 from datetime import datetime
 from typing import Literal

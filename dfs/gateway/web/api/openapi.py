@@ -1,7 +1,5 @@
 """The OpenAPI 3.1 document, made from the table of calls and the types that check requests."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from functools import cache

@@ -1,7 +1,5 @@
 """The calls for one's own account, and for finding people and groups to share with."""
 
-from __future__ import annotations
-
 import errno
 from functools import partial
 

@@ -4,8 +4,6 @@ Only the principal's own rights count, as for every path: shares are not reached
 attributes only those of the namespace `user.` exist here.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Iterator

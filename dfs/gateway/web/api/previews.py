@@ -1,7 +1,5 @@
 """Thumbnails of pictures, and Markdown and office documents as a tree."""
 
-from __future__ import annotations
-
 import stat
 from itertools import groupby
 from typing import Literal

@@ -1,7 +1,5 @@
 """The moments in the query of a search. `zone` is that of the person, and UTC by default."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from msgspec import UNSET, UnsetType

@@ -1,7 +1,5 @@
 """A folder's activity, and the job that rewinds it. Both need a right to the folder's history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

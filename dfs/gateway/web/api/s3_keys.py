@@ -4,8 +4,6 @@ The rules are those of tokens: a token with limits can do none of this, and a ke
 token that has made it.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Annotated, Any

@@ -4,8 +4,6 @@ Ids are strings. Times are RFC 3339 in UTC. A name that is not UTF-8 is shown wi
 is reached by id, or by a percent-encoded path.
 """
 
-from __future__ import annotations
-
 import stat
 from datetime import UTC, datetime, timedelta
 from typing import Literal

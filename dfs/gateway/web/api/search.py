@@ -1,7 +1,5 @@
 """The call that searches. `dfs.gateway.search.finding` does the work, and checks the rights."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import UNSET, Struct, UnsetType

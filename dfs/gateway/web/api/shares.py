@@ -5,8 +5,6 @@ shares that others have made. So does a team with those of a disabled member. An
 and ends all.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Short forms of three calls for scripts, outside of /api/v1."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dfs.gateway.common.rights import Node

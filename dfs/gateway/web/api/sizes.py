@@ -1,7 +1,5 @@
 """Adds up what is below a folder, as far as the principal may list it."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator

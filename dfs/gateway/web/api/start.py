@@ -3,8 +3,6 @@
 Each file is checked with the principal's present rights.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from functools import partial

@@ -5,8 +5,6 @@ has the number of the changes that were sent, and a checksum of them all: a page
 meanwhile is sent again. The changes of a shard that is away come when it is back.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 import zlib

@@ -1,7 +1,5 @@
 """Deleting, the trash, and the earlier versions of a file."""
 
-from __future__ import annotations
-
 import errno
 import heapq
 from collections.abc import AsyncGenerator, Sequence

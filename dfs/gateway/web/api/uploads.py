@@ -4,8 +4,6 @@ An upload's id is no right. It exists only for whoever has begun it, and each re
 right to change its folder.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 from collections.abc import AsyncIterator

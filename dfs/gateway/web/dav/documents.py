@@ -1,7 +1,5 @@
 """Reads and writes the XML of WebDAV. Pure. In what we write, `D:` is the namespace `DAV:`."""
 
-from __future__ import annotations
-
 import re
 from http.client import responses
 from xml.etree.ElementTree import Element, ParseError, TreeBuilder, XMLParser, tostring

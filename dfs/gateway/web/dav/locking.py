@@ -1,7 +1,5 @@
 """LOCK and UNLOCK, and locks as XML. `dfs.gateway.web.name_locks` keeps and enforces them."""
 
-from __future__ import annotations
-
 import errno
 import re
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The routes of WebDAV, and the methods that read and change files."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack

@@ -5,8 +5,6 @@ they change atomically, and a listing brings them along. Mounts can write it, so
 a request, and ignored if that fails.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ The top is the principal's home, or the folder of a token. `SHARED` in it has th
 what others share. It hides a real entry of that name. Only files and folders exist here.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

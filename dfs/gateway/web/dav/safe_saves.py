@@ -8,8 +8,6 @@ made it and may write the old one. Otherwise he could rename a secret into a fil
 A folder's attribute `VACATED` has the names that files were last moved from or deleted at, as JSON.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from contextlib import AsyncExitStack, suppress

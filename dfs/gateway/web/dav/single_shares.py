@@ -9,8 +9,6 @@ The receiver may neither delete nor rename the shared file. When a program does 
 save, the answer is "done", and the file stays until the new version replaces it.
 """
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 

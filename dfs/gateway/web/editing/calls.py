@@ -8,8 +8,6 @@ Typing puts a page's cursor after the change. A page sends its selection only if
 another one, or none: the cursor of a page that has vanished expires.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from contextlib import aclosing

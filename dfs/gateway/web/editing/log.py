@@ -8,8 +8,6 @@ The head is made exclusively, so all gateways begin with the same text. `edit-lo
 the other's entry first.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from collections import Counter

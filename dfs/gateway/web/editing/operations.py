@@ -4,8 +4,6 @@ An operation is a list of steps over code points: a positive number keeps so man
 deletes them, and a string is inserted. What follows the last step stays.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from difflib import SequenceMatcher

@@ -9,8 +9,6 @@ watched. Typing that cannot be saved becomes a conflict copy, which only somebod
 the text.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -4,8 +4,6 @@ The gateway that takes a job does it, and writes its progress here. So any gatew
 and can ask it to stop. A job whose gateway has been silent for `SILENT_NS` counts as stopped.
 """
 
-from __future__ import annotations
-
 import hashlib
 from datetime import datetime
 from typing import Annotated, Literal

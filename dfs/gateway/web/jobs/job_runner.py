@@ -5,8 +5,6 @@ when the token, the session, the account or a share ends by which it works. It a
 cannot record its progress, before other gateways say that it has.
 """
 
-from __future__ import annotations
-
 import logging
 
 import trio

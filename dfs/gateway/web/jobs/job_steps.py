@@ -6,8 +6,6 @@ whole. A move that is no rename removes its source only after the copy is durabl
 found unchanged. It uses the principal's first right that suffices for the whole tree.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ inode. It stays if the move ends halfway, also when the gateway dies. So the res
 never taken for a replacement of the whole copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

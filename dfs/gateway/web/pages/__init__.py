@@ -3,8 +3,6 @@
 Every value is escaped. The pages need no script.
 """
 
-from __future__ import annotations
-
 import functools
 from urllib.parse import parse_qsl
 

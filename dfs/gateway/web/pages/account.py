@@ -4,8 +4,6 @@ Only a session opens it, never a token. Changes of the password and of the secon
 the password again.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Awaitable, Callable, Mapping

@@ -4,8 +4,6 @@ A download is an answer with bytes of a file or a zip. Without a limit, only one
 counts. With a limit every range counts, unless the same visitor has just begun that file.
 """
 
-from __future__ import annotations
-
 import hmac
 
 from msgspec.structs import replace

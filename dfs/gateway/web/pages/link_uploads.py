@@ -5,8 +5,6 @@ not say so. `link-uploads/ID` counts what has arrived. An upload is counted befo
 that gateways together keep the limits.
 """
 
-from __future__ import annotations
-
 import trio
 
 from dfs.errors import Failure, Refusal

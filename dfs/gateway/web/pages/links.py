@@ -4,8 +4,6 @@ Whatever is not there for the link gets the same page. A link with a password ne
 time of ending, signed with the token and the password's hash. Only the gateways know both.
 """
 
-from __future__ import annotations
-
 import errno
 import hmac
 import re

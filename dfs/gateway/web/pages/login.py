@@ -4,8 +4,6 @@ After the password, an account with a second factor has a pending session, which
 code replaces it by a full one with a new cookie.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import NamedTuple

@@ -4,8 +4,6 @@ While the browser is at the provider, a cookie has its `_Pending` login, signed 
 key. So any gateway can finish it, and only in the browser that began it.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import logging

@@ -3,8 +3,6 @@
 Only the confined worker uses this. Nothing is freed, since that process ends after one picture.
 """
 
-from __future__ import annotations
-
 import ctypes
 from ctypes import byref, c_int, c_size_t, c_void_p
 from typing import Any

@@ -7,8 +7,6 @@ A short text can swell to gigabytes, by references and by tables. So gateways ru
 (`dfs.gateway.workers.pool`), with limits on memory, time and output.
 """
 
-from __future__ import annotations
-
 import re
 import resource
 import sys

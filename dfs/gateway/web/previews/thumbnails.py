@@ -1,7 +1,5 @@
 """Makes thumbnails with `thumbnail_worker`, two at a time, and caches the latest ones."""
 
-from __future__ import annotations
-
 from dfs.caches.lru import LruCache
 from dfs.client import file_use, origin
 from dfs.files.content import start_of

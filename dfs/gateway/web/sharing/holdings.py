@@ -6,8 +6,6 @@ and staged backups without a right are also purged, regularly and when a share e
 would take space, and a later share would revive them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

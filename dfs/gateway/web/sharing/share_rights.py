@@ -5,8 +5,6 @@ and is suspended while that account is disabled. A token's limits also hold for 
 share that was made with a token for one directory is suspended while its file is outside of that.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable
 

@@ -10,8 +10,6 @@ Requests only read. They learn of gaps from the trash, which is purged. So `reco
 the replacement in each share, or that the name is lost.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 

@@ -7,8 +7,6 @@ ended or its file was renamed, and a newcomer gets a number.
 `shared-names/UID` lists the `Reservation`s, the oldest first.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Container, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ read the file. What he has uploaded there himself stays. The document `web-backu
 of its original, that backup stays, until a purge after the move.
 """
 
-from __future__ import annotations
-
 import errno
 from functools import partial
 

@@ -9,8 +9,6 @@ A move within a team's tree changes nothing, even into a team folder of that gro
 Only files that the mover owns, or may read and write, are changed: he could have copied those.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Mapping
 from functools import partial

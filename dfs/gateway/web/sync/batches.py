@@ -5,8 +5,6 @@ only a name that is free, and removes only an empty folder. A file gets its name
 have the client's sum.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import stat

@@ -3,8 +3,6 @@
 `confirmed-removals/UID` has them (`dfs.gateway.web.confirmed_ids`).
 """
 
-from __future__ import annotations
-
 import errno
 
 from dfs.errors import os_failure

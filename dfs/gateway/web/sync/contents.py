@@ -4,8 +4,6 @@ Sums, tables and copied ranges reveal a file's contents, so each needs the right
 A large file arrives as an upload in pieces (`dfs.gateway.web.uploads`). A batch gives it its name.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import stat

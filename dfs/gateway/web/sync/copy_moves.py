@@ -4,8 +4,6 @@ The copies have new ids. The answer pairs them with their originals, so the devi
 them for a colleague's edits. What is too large for one request is left to the device's upload.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from contextlib import aclosing

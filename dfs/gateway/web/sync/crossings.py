@@ -4,8 +4,6 @@ The device has uploaded it there, and now removes the original. Its word counts 
 person could have done the move in the browser. What a share's receiver takes out stays behind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from dfs.errors import Code, ignoring

@@ -3,8 +3,6 @@
 The answer needs no rights: it repeats numbers that the caller has sent, of files that are gone.
 """
 
-from __future__ import annotations
-
 from dfs.client.shards.erasures import erased_among
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.sync.scope import answer, body_of

@@ -10,8 +10,6 @@ is back, or if the position is missing or too old, it is reported as renamed, so
 it. A client that cannot say which volumes it has as away gets 503 instead.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 

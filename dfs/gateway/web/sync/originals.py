@@ -4,8 +4,6 @@ The device's word is not enough for links: the file must be the last one that wa
 very name, and the caller must have been allowed to read and write it.
 """
 
-from __future__ import annotations
-
 from itertools import dropwhile
 
 from dfs.client.classes import protection_in

@@ -1,10 +1,8 @@
-"""Computes and caches the sums and the tables of runs of large files (`dfs.remote.sync_protocol.deltas`).
+"""Computes and caches the sums and the tables of runs of large files, for delta transfers.
 
 One request works for `WORK_S` at most, and the next one goes on from there. An entry counts only
 within one session of the gateway: after a restore of the masters, versions are used again.
 """
-
-from __future__ import annotations
 
 import errno
 from dataclasses import dataclass, field

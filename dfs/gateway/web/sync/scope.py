@@ -1,13 +1,10 @@
 """One request of a sync client: its body, its answer, and the folders below its top."""
 
-from __future__ import annotations
-
 import errno
 import stat
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -33,12 +30,10 @@ from dfs.rules.namespace import acls
 from dfs.rules.namespace.permissions import EXECUTE, READ
 from dfs.rules.namespace.shard_inodes import shard_of
 
-T = TypeVar("T")
-
 LIST = READ | EXECUTE
 
 
-async def body_of(call: Call, kind: type[T]) -> T:
+async def body_of[T](call: Call, kind: type[T]) -> T:
     """Return the request's body. Raises 400 and 413."""
     try:
         return msgspec.msgpack.decode(await call.data(messages.BODY_MAX_BYTES), type=kind)

@@ -21,8 +21,6 @@ folder or for reading. Those stamps are counted apart, so they never displace th
 `stamps_of_shards` adds what a folder needs that has volumes of other shards below it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager

@@ -7,8 +7,6 @@ others must have at least: for each `SHARD:NUMBER:REPAIRS` in decimal digits, wi
 It is set after these are committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple

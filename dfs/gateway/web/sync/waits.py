@@ -8,8 +8,6 @@ is looked up again when the feed hints at a change of its rights, before a chang
 every few periods, because a hint can be missed. The status is sent first, so an error is a line.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import AsyncGenerator

@@ -4,8 +4,6 @@ To its `Connection`, a lane is a stream with the frames that the thread has left
 for itself whether it has a lane: the messages are the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

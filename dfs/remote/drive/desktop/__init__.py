@@ -3,8 +3,6 @@
 jeepney is installed on Linux only, so import the modules that use it after these checks.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 

@@ -4,8 +4,6 @@ A state has to last for a moment, and is told once. It is told again only after 
 at rest without it, so a client that keeps failing does not keep interrupting.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Blocking calls on the session bus. Every failure is an OSError."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Draws the tray's icons, so that they need no icon theme. Each has its own shape. Pure."""
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import pairwise
 from typing import Literal

@@ -4,8 +4,6 @@ An alert counts as told once a daemon has taken it. So a client that starts befo
 none. `CONFIG/announced.json` lists the ids of the shared folders that were announced, by URL.
 """
 
-from __future__ import annotations
-
 import html
 import shlex
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ It knows nothing of syncing. An entry keeps its id as long as it stays the same,
 again. So a click on an outdated menu does what its label has said, or nothing.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

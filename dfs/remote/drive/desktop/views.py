@@ -1,7 +1,5 @@
 """What the tray shows: an icon and a flat menu."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Has the system start `dfs drive run` when the user logs in: by systemd, launchd or Windows."""
 
-from __future__ import annotations
-
 import os
 import plistlib
 import re

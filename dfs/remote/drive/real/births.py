@@ -4,8 +4,6 @@ That is its birth time. Windows gives a new file the birth time of one that has 
 so there it is the upper part of the file's id, in which NTFS counts the reuses of a record.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

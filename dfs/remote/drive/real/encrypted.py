@@ -1,7 +1,5 @@
 """Which key a synced folder has. The device decides that, once, when the folder is added (E1)."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import Any

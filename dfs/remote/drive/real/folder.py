@@ -5,8 +5,6 @@ happens in another directory that has taken the path, and no symlink leads out o
 Windows has no such descriptors, and only the check.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -8,8 +8,6 @@ Invariant: once a new directory is watched, "DIRECTORY/." is passed on. The scan
 it before, and then lists it again. So whatever appears in it is either listed, or is an event.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

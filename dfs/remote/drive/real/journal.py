@@ -5,8 +5,6 @@ commands can read it while the client runs. It is not synced to disk, and no fai
 client: a trashed file without its row has only lost its path.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Sequence

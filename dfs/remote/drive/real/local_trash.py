@@ -1,7 +1,5 @@
 """Lists the local trash, and copies files out of it. Only the client changes the trash (D2)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

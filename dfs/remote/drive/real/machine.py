@@ -1,7 +1,5 @@
 """The clock, the threads and the connection of a real machine (`dfs.remote.drive.seams`)."""
 
-from __future__ import annotations
-
 import errno
 import os
 import time
@@ -9,7 +7,6 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractContextManager, closing
 from functools import partial
 from threading import Lock
-from typing import TypeVar
 from unicodedata import normalize
 
 import trio
@@ -17,8 +14,6 @@ import trio
 from dfs.errors import Failure
 from dfs.remote.drive.real import settings
 from dfs.remote.rest import RestClient
-
-T = TypeVar("T")
 
 RETRY_FOR_S = 10.0
 BURST_S, WAIT_MAX_S = 0.25, 45.0  # a gateway ends a connection that is silent for much longer
@@ -46,7 +41,7 @@ class RealEnv:
     def token(self, length_bytes: int) -> bytes:
         return os.urandom(length_bytes)
 
-    async def run_blocking(self, work: Callable[[], T]) -> T:
+    async def run_blocking[T](self, work: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(work)
 
 

@@ -4,8 +4,6 @@ A plan for 100,000 files takes over 100 MB. Once it is freed, the C library keep
 its heap. Python keeps each arena of 1 MiB that still has one object, be it only in a cache.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

@@ -8,8 +8,6 @@ arrived are stored. A file that was saved before it was found can be told only b
 removal waits until all such *namesakes* are synced. They may be other files, and inherit nothing.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Awaitable, Callable, Collection, Iterator

@@ -4,8 +4,6 @@ An engine begins again from its database when its settings or rules change, when
 slept, and after an error of the folder or the database. So a folder may be unmounted and come back.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections import deque

@@ -3,8 +3,6 @@
 Paths are relative to directory descriptors, or absolute if these are None.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -24,7 +24,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 from filelock import FileLock, Timeout
@@ -42,7 +42,6 @@ from dfs.remote.rest.connections import config_directory
 if TYPE_CHECKING:
     from dfs.remote.crypt.keyring import Unlocked
 
-T = TypeVar("T")
 
 FORMAT, WITH_SHARES, ENCRYPTED = "dfs drive 1", "dfs drive 2", "dfs drive 3"
 FORMATS = FORMAT, WITH_SHARES, ENCRYPTED
@@ -331,7 +330,7 @@ class Own:
             return None
 
 
-def _read_settings(path: Path, kind: type[T]) -> T:
+def _read_settings[T](path: Path, kind: type[T]) -> T:
     try:
         found = msgspec.json.decode(path.read_bytes())
         if isinstance(found, dict) and found.get("format", FORMAT) not in FORMATS:

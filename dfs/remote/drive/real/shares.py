@@ -4,8 +4,6 @@ An accepted share is a directory in `FOLDER/Shared with me` with its own `.dfs`.
 so renaming or removing it needs no bookkeeping. One rename puts it there, complete.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Events come from `inotify` on Linux, and from watchfiles elsewhere. After any fa
 asks for a full scan, and begins again. Where it cannot work at all, that amounts to polling.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import platform

@@ -3,8 +3,6 @@
 They include actions of Amazon and MinIO for features that dfs lacks, since nobody can do those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """The keys that a Condition may test, in lower case. `policy_context` gives them values."""
 
-from __future__ import annotations
-
 LOCK = "x-amz-object-lock-"
 OF_OBJECT = (  # headers that describe a new object
     "x-amz-acl",

@@ -1,7 +1,5 @@
 """Finds what is wrong with one test of a Condition: an operator, a key and its values."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable
 from typing import Any

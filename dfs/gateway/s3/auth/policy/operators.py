@@ -1,7 +1,5 @@
 """Decides whether the Condition of a statement is fulfilled, and matches patterns. Pure."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Mapping

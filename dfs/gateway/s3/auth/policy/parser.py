@@ -12,8 +12,6 @@ What asks for nothing is no fault: the actions, resources and principals of othe
 Allow that can never apply. A Deny that can never apply is one, since it looks like protection.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds the names that a misspelled one may have meant, for messages and for a stored Deny."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable
 

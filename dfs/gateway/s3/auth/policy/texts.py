@@ -1,7 +1,5 @@
 """Turns the text of a new policy into a checked document, and stored ones into policies."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ As in IAM, a variable's value is never a wildcard, and a text with a variable th
 matches nothing. `${*}`, `${?}` and `${$}` stand for these characters.
 """
 
-from __future__ import annotations
-
 import re
 
 from dfs.gateway.s3.auth.policy_context import Context
