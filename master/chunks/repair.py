@@ -158,12 +158,12 @@ class Repair:
         self.cancel_piece_moves(server)
 
     def has_space_elsewhere(
-        self, handle: int, servers: tuple[int, ...], *, ample: Collection[int] = ()
+        self, handle: int, servers: tuple[int, ...], *, relieved: Collection[int] = ()
     ) -> bool:
         """Whether a server without a replica of the chunk could replace these, or one has done so.
 
-        Servers that the chunk has just left do not count, unless they are known to have `ample`
-        space: they may have been full as well.
+        Servers that the chunk has just left do not count, unless they have been `relieved` since:
+        they may have been full as well.
         """
         found, fleet = self._find(handle), self.views()
         if found is None:
@@ -173,7 +173,7 @@ class Repair:
         if others and not needs.redundancy.is_endangered(len(others)):
             return True  # the writer has not seen the new set yet
         recent = self._just_left(self._dropped(handle, fleet))
-        doubted = [s for s in (*needs.avoid, *recent) if s not in ample]
+        doubted = [s for s in (*needs.avoid, *recent) if s not in relieved]
         needs = replace(needs, leaving=servers, avoid=doubted)
         return choose_target(needs, (), fleet, UNBOUNDED) is not None
 

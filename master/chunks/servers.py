@@ -24,7 +24,7 @@ import trio
 from dfs.admin.formatting import counted, too_few_machines
 from dfs.caches.lru import LruCache
 from dfs.caches.recent import Recent
-from dfs.errors import FREEING, Code, Failure
+from dfs.errors import FREEING, FREEING_S, Code, Failure
 from dfs.messages.chunks import FenceSession
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
@@ -95,6 +95,7 @@ class LiveServer:
     heard_at: float  # boottime
     release: Release
     stalled_s: float = 0.0  # for how long no disk has been able to take a new chunk
+    low_at: float = -math.inf  # when a heartbeat last found it below the low watermark
     recent: int = 0
     reported: bool = False  # whether its full report is complete
     # Chunks that it has reported in any way, until the report is complete.
@@ -147,8 +148,13 @@ class LiveServer:
         ]
         return bool(slow) and all(slow)
 
+    @property
+    def is_low(self) -> bool:
+        return self.free_bytes < FREE_LEAST * self.total_bytes
+
     def take_heartbeat(self, message: Heartbeat, now: float) -> None:
         self.disks, self.stalled_s, self.setup = message.disks, message.stalled_s, message.setup
+        self.low_at = now if self.is_low else self.low_at
         self.condition.take(message.evidence, now)
         self.condition.is_frozen = False
         if message.evidence and message.stalled_s >= STALLED_S:
@@ -645,6 +651,11 @@ class Chunkservers:
                 )
             raise failure
         return chosen
+
+    def relieved(self) -> set[int]:
+        """The servers that were nearly full while a writer may have waited, and no longer are."""
+        since = self._now() - FREEING_S
+        return {live.id for live in self.alive() if live.low_at > since and not live.is_low}
 
     def can_place_without(self, full: tuple[int, ...]) -> bool:
         """Whether enough other servers have space for a new chunk."""

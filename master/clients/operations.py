@@ -51,7 +51,7 @@ from master.chunks.deletions import Deletions
 from master.chunks.measuring import Measuring
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
-from master.chunks.servers import FREE_LEAST, Chunkservers
+from master.chunks.servers import Chunkservers
 from master.clients.clones import CloneSealer
 from master.clients.disk_space import DiskSpace
 from master.leases.committing import accepted
@@ -206,8 +206,8 @@ class Operations:
             return True
         if not handle:
             return servers.can_place_without(message.servers)
-        ample = {s.id for s in servers.alive() if s.free_bytes >= FREE_LEAST * s.total_bytes}
-        has_space = self._repair.has_space_elsewhere(handle, message.servers, ample=ample)
+        relieved = servers.relieved()
+        has_space = self._repair.has_space_elsewhere(handle, message.servers, relieved=relieved)
         return has_space and self._repair.move_away(handle, message.servers, hurried=True)
 
     async def _apply(self, sender: Sender, message: Submit) -> Submitted:
