@@ -2,8 +2,8 @@
 
 Before it first waits, a handler checks the message and queues for the chunk's turn, so requests run
 in the order of arrival (`disk.chunk_queues`). The rest runs in a shielded task: a packet that has
-arrived is applied on every link, even if its sender is gone. `chain` checks versions and finds the
-failed link; `disk.store` accesses the files.
+arrived is applied on every link, even if its sender is gone. `writes.chain` checks versions and
+finds the failed link; `disk.store` accesses the files.
 
 A write that is not forwarded needs no task if its chunk is idle and its disk is fast. It is applied
 within one step of the event loop, so nothing can come between its checks and its effect.

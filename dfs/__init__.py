@@ -4,9 +4,9 @@
         data = file.read()
 
 The package also has the code that all processes share: the interfaces to the environment
-(`runtime`), RPC (`rpc`), messages, the configuration, the cluster's client (`client`), the gateways
-and the command line (`cli`). `master`, `chunkserver` and `fuse` import this package. Nothing here
-imports them. The library is imported at its first use.
+(`runtime`), RPC (`net.rpc`), messages, the configuration, the cluster's client (`client`), the
+gateways and the command line (`cli`). `master`, `chunkserver` and `fuse` import this package.
+Nothing here imports them. The library is imported at its first use.
 """
 
 from importlib import import_module

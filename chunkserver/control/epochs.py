@@ -2,10 +2,10 @@
 
 In a restored snapshot of a volume or machine, each replica claims to be SETTLED at some version.
 That may still be the chunk's version, but later writes are missing. So each data directory has a
-number, its epoch (DIR/epoch, see `disk.datadir`). It rises after each start, and every `epoch_s`.
-When a new epoch is durable here, the leader is notified, and the masters keep the highest one
-(`master.state.chunks.registry`). A directory with a lower epoch than the masters know is an old
-copy.
+number, its epoch (DIR/epoch, see `chunkserver.disk.datadir`). It rises after each start, and every
+`epoch_s`. When a new epoch is durable here, the leader is notified, and the masters keep the
+highest one (`master.state.chunks.registry`). A directory with a lower epoch than the masters know
+is an old copy.
 
 A new directory has its own identity, so it is not an old copy. A directory may be away while its
 server is running. Then the masters raise its epoch, so it counts as an old copy later: its replicas

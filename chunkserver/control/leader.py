@@ -2,8 +2,8 @@
 
 There are two connections. The control connection is in the server's event loop. It finds the
 leader, registers, reports all replicas in pages, and takes the leader's commands (`DeleteReplicas`,
-and those that `resync` executes). Heartbeats have an event loop and a connection of their own
-(`heartbeats`). If the leader refuses a heartbeat, this server looks for the leader again.
+and those that `chunkserver.resync` executes). Heartbeats have an event loop and a connection of
+their own (`heartbeats`). If the leader refuses a heartbeat, this server looks for the leader again.
 
 A full report of several pages begins with the replicas that are not in order. The leader may ask
 for a pause after each further page. Such a report can take hours, so all other work with the leader

@@ -3,7 +3,7 @@
 It works on a group of chunks at a time: one large chunk, or many small ones. The leader names
 similar chunks, whose recipes say which segments exist. New segments go into the present body, in
 the order of the files, and so does each recipe. A full body is written at once, in its final code.
-What a chunk takes over from a packed base is not read (`_reuse`).
+What a chunk takes over from a packed base is not read (`reuse`).
 
 So a job holds one group and one body in memory, however much it packs. A chunk that cannot be read
 is left out. If a body cannot be written, the job fails.

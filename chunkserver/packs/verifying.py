@@ -6,7 +6,7 @@ good replicas. So this server checks, with nothing cached from before:
 - every copy and piece against its digest, and every item against the index;
 - that the parity gives the data back;
 - every chunk through its stored recipe, old segments included, against its source's checksums;
-  but not the segments that it already reads from the same items (`_reuse`);
+  but not the segments that it already reads from the same items (`reuse`);
 - the length and digest of each segment and frame, on which small reads rely instead;
 - that a rewritten body has the items of the old one.
 

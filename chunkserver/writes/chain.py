@@ -1,6 +1,7 @@
 """The logic of the write chain: checks versions, forwards requests, and finds the server at fault.
 
-This module does no I/O; `data_path` moves the data. A link is a server of the chain. The rules:
+This module does no I/O; `chunkserver.data_path` moves the data. A link is a server of the chain.
+The rules:
 
 - Requests for a chunk are applied in the order in which they arrive (each handler calls
   `ChunkQueues.enter` before it first waits). A request keeps its turn until it is applied here and
@@ -94,7 +95,8 @@ def check_blocks(message: ClearBlocks) -> None:
 def check_version(entry: ReplicaEntry, wanted: int) -> None:
     """Raise Failure STALE_VERSION unless the replica serves the version in the request.
 
-    Raises UNAVAILABLE until a leader has confirmed that the disk is not an old copy (`epochs`).
+    Raises UNAVAILABLE until a leader has confirmed that the disk is not an old copy
+    (`chunkserver.control.epochs`).
     If only a missing key prevents the replica's resync, the error says so, and writers wait.
     """
     if not entry.directory.vouched:

@@ -3,7 +3,8 @@
 The sender (the previous link, or the client) abandons a request when it hears nothing about it for
 some time. But the time needed downstream depends on links that the sender does not see, and on
 other writers. So this server reports progress while a request waits for the next link, or behind
-another request for the same chunk that does. `disk_requests` reports the progress of its disks.
+another request for the same chunk that does. `chunkserver.disk_requests` reports the progress of
+its disks.
 
 Each server judges only the next link. When that times out, all requests that wait for it fail. So
 progress reports never keep a sender waiting for ever.

@@ -11,7 +11,8 @@ The answer names the chunks in which a change of that session has failed, since 
 have it. The leader raises their versions before others get the file.
 
 The answer does not wait for a packet that is stuck at a hung disk. It has either reached the other
-links, and keeps its chunk's turn here until it is applied, or it will be refused (`data_path`).
+links, and keeps its chunk's turn here until it is applied, or it will be refused
+(`chunkserver.data_path`).
 
 If the leader cannot reach a server, it waits until that server refuses all writes by itself. The
 server does not learn which sessions have ended meanwhile. So after it is confirmed again, it takes

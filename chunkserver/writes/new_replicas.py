@@ -1,6 +1,7 @@
 """Handles `CreateChunks`: creates, fills and syncs the replicas of several small files together.
 
-One by one, each would need its own messages, and about eight seeks (`disk._group_commit`).
+One by one, each would need its own messages, and about eight seeks
+(`chunkserver.disk.group_commit`).
 
 Invariants:
 - No existing replica is changed. So a message that arrives late cannot undo a later write, and its

@@ -1,10 +1,11 @@
 """Connects a command to the cluster that the user has chosen.
 
 The cluster is given by `--config FILE`, or by DFS_CONFIG. Otherwise it is the cluster of `dfs local
-up` in its default directory. File commands can use a web gateway instead (`dfs.library.location`).
-A command's work is an async function of a `CommandSession`; `Target.run` reads the configuration,
-opens a session and returns the exit code that the work returns. A command that has nothing to check
-before it connects is that function itself, with the decorator `in_session`.
+up` in its default directory, or else that of /etc/dfs/client.toml. File commands can use a web
+gateway instead (`dfs.library.location`). A command's work is an async function of a
+`CommandSession`; `Target.run` reads the configuration, opens a session and returns the exit code
+that the work returns. A command that has nothing to check before it connects is that function
+itself, with the decorator `in_session`.
 
 Such a session reaches all shards, and `shard_filter` adds `--shard` to limit it to one. A command
 about servers talks to one shard alone, also while shard 0 has no leader: `shard_options`,

@@ -94,7 +94,7 @@ def changes_of(
     through_handle: bool,
     ctx: pyfuse3.RequestContext,
 ) -> SetAttributes:
-    """The changes that a setattr of the kernel asks for. `now`: see `calls.times_are_now`.
+    """The changes that a setattr of the kernel asks for. `now`: see `fuse.calls.times_are_now`.
 
     "Now" is the cluster's time, as for written data. So if a program touches one file and writes to
     another, their times are in that order, whatever this machine's clock says.

@@ -158,7 +158,10 @@ class MountLocks:
             raise
 
     async def _join(self, inode: int, handle: int, lock: Lock, *, waits: bool) -> None:
-        """Take the lock, unless another machine uses this LMDB database (see `shared_mutexes`)."""
+        """Take the lock, unless another machine uses this LMDB database.
+
+        See `fuse.coherence.shared_mutexes`.
+        """
         was_in_use = self._is_in_use_here(inode)
         self._joining.append((inode, lock))
         try:

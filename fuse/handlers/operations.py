@@ -95,7 +95,7 @@ log = logging.getLogger(__name__)
 
 Ctx = pyfuse3.RequestContext
 STACKTRACE_NAME = b"fuse_stacktrace"
-NAMELESS = b"/"  # the name in the kernel's request for open(O_TMPFILE): see `_calls.c`
+NAMELESS = b"/"  # the name in the kernel's request for open(O_TMPFILE): see `fuse/_calls.c`
 CREATE_ATTEMPTS = 8  # a name may appear and vanish between two requests, but not for ever
 
 

@@ -14,7 +14,7 @@ A file's chunk prefers servers without a tier, unless another zone can be had. A
 tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any
 server rather than lack a copy. Rebalancing never leaves a tier.
 
-Slow servers are the last choice, and so are targets outside of the chunk's copysets (`_copysets`).
+Slow servers are the last choice, and so are targets outside of the chunk's copysets (`copysets`).
 A chunk waits for a better server that is merely busy, unless it is endangered.
 """
 

@@ -12,9 +12,9 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_re
                   know a later file under the same number, or later data of the same version. In a
                   shard the next one goes up by less (`dfs.rules.namespace.shard_inodes`)
     chunks        the next handle goes up by JUMP: servers may hold later chunks; so does the next
-                  version of each (`replicas.next_version`): they may hold later versions. Both
-                  also go up with the time, since the dump may have been loaded before
-    packs         the search for them begins, and may outlast the recovery (`leftovers`)
+                  version of each (`chunks.replicas.next_version`): they may hold later versions.
+                  Both also go up with the time, since the dump may have been loaded before
+    packs         the search for them begins, and may outlast the recovery (`packs.leftovers`)
     extents       each one's generation goes up by JUMP and a truncation to the size is pending:
                   what was written beyond it later must read as zeros when the file grows again.
                   None is pending for a chunk that stores a deferred size

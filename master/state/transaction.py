@@ -3,7 +3,7 @@
 This module owns the records that one batch changes repeatedly (counters, sessions, counts of
 replica sets). They are decoded once, changed in memory, and written back once by `commit`. All
 other tables are written directly, so they may be read from `tables` at any time. Only
-`effects.carry_out` writes the namespace's rows.
+`files.effects.carry_out` writes the namespace's rows.
 
 Invariant: a command refuses before its first change. There is no roll-back.
 """
@@ -67,9 +67,9 @@ class Transaction:
         self.level = level_of(tables)
         # `trash.days_of` by directory, during a run of unlinks, which cannot change it
         self.days: dict[int, int] = {}
-        # Refuses what the operation of a limited session has changed (`confinement`).
+        # Refuses what the operation of a limited session has changed (`volumes.confinement`).
         self.check_rows: Callable[[Rows], None] | None = None
-        # quota -> files and bytes that are not in its record yet (`quota_use.settle`)
+        # quota -> files and bytes that are not in its record yet (`quotas.quota_use.settle`)
         self.quota_growth: dict[int, list[int]] = {}
         self._sessions: dict[int, SessionRecord | None] = {}
         self._changed_sessions: dict[int, SessionRecord] = {}

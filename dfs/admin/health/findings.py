@@ -1,4 +1,4 @@
-"""The states of a cluster, and the findings that lead to them. `health` describes both."""
+"""The states of a cluster, and the findings that lead to them. `assessment` describes both."""
 
 import enum
 from collections import Counter

@@ -1,6 +1,6 @@
 """The findings about the masters: whether one leads, who they are, their disks and their clocks.
 
-These functions use only the masters' answers. `health` puts the findings together.
+These functions use only the masters' answers. `assessment` puts the findings together.
 """
 
 from collections.abc import Iterator, Sequence

@@ -48,7 +48,7 @@ class Copies:
     """Copies shared chunks for one file.
 
     `on_copied` gets the old chunk as it was after its data was read. With `may_fan_out`, a copy of
-    one block goes to all its replicas at once (`_small_copies`).
+    one block goes to all its replicas at once (`small_copies`).
     """
 
     def __init__(

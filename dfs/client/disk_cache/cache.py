@@ -9,7 +9,7 @@ Invariants:
 - Nothing is stored that is not the chunk's own: no borrowed block, no byte beyond a pending
   truncation, no zeros for what lies beyond a replica's end.
 - No call raises an error of the disk, or lets the event loop wait for it.
-- A sick disk is not read at all (`_health`).
+- A sick disk is not read at all (`health`).
 """
 
 import logging

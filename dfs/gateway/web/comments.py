@@ -119,7 +119,7 @@ class Comments:
         return id
 
     async def follow_copy(self, items: Sequence[Item], top: Item, made: Mapping[int, int]) -> None:
-        """Move the comments of a tree to its copy, as `move_by_copy.follow` does with shares."""
+        """Move a tree's comments to its copy, as `jobs.move_by_copy.follow` does with shares."""
         for item in items if await self.threads.has_folder() else ():
             inode = item.attributes.inode
             for anchor in await self._anchors.at(inode, item.directory, item.name):

@@ -139,7 +139,7 @@ class Parts:
         return [one.node for one in await self.received_by(principal)]
 
     async def received_by(self, principal: Principal) -> list[Received]:
-        """Like `shared_with`, with what `shared_names` needs."""
+        """Like `shared_with`, with what `sharing.shared_names` needs."""
         return (await self.received_or_away(principal))[0]
 
     async def received_or_away(

@@ -1,1 +1,1 @@
-"""What all nodes know about a chunk, without I/O: its `checksums` and its `redundancy`."""
+"""What all nodes know about a chunk, without I/O: checksums, redundancy, tokens and packs."""

@@ -1,9 +1,9 @@
 """Junctions: the names in shard 0 that lead to volumes of other shards (S3).
 
 A junction is an immutable directory with the flag `JUNCTION`, and with the volume's root in `rdev`.
-`dfs.client.router` shows that root in its place. To anybody else, listing or entering it fails with
-EREMOTE, so it never looks empty (S5). It can be renamed, but like a mount point it cannot be
-removed or replaced by a system call.
+`dfs.client.shards.router` shows that root in its place. To anybody else, listing or entering it
+fails with EREMOTE, so it never looks empty (S5). It can be renamed, but like a mount point it
+cannot be removed or replaced by a system call.
 """
 
 import errno

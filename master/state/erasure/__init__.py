@@ -4,7 +4,7 @@
     commands       the commands of the log, and those that only store these records
     present        removes names, trash records and notes
     history        takes inodes out of all snapshots
-    _webdav_notes  removes WebDAV's note of earlier names, also from read-only folders
+    webdav_notes   removes WebDAV's note of earlier names, also from read-only folders
 
 Invariant: nothing is erased from the history of an inode that has a name (X3).
 """

@@ -12,7 +12,7 @@ masters do not know who has written when. Quotas count the new bytes, but do not
 
 `settings` has the notes: the key is "open end" and the inode (#), the value the byte of the format,
 1, then note (#) and the version with which it counts (#). They are equal, except after a recovery,
-which raises all versions (`recovery`).
+which raises all versions (`master.state.recovery`).
 """
 
 import struct

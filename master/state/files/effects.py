@@ -1,21 +1,21 @@
 """Derives from changed rows what else has to change in the state.
 
 The rules of the namespace (`dfs.rules.namespace`) change only rows. The consequences are applied in
-the same step, so they are the same on every master:
+the same step, so they are the same on every master. Modules are named from `master.state`:
 
     an inode was created or removed          the count of inodes; the next inode number
-    an inode was removed                     the records of its use go (`_tiering_records`)
+    an inode was removed                     the records of its use go (`packs.tiering_records`)
     an inode has lost its last link          it becomes an orphan, freed once nobody has it open
     an orphan got a link                     it is no orphan any more
-    an extent refers to another chunk        the chunk's references (`references`)
+    an extent refers to another chunk        the chunk's references (`chunks.references`)
     a small file has other bytes             the space that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
-    a name leads to another inode            the index of names, if that is kept (`name_index`)
-    a junction was made or removed           the index of junctions (`shards`)
+    a name leads to another inode            the index of names, if any (`files.name_index`)
+    a junction was made or removed           the index of junctions (`volumes.shards`)
     a file is saved as another inode         its identity passes to that one (`identities`)
     a name, or a file's contents, are lost   a record in the trash (`trash`)
-    a row that a snapshot has                its old value goes to the past (`past`)
-    anything                                 an entry in the feed, if that is on (`feed`)
+    a row that a snapshot has                its old value goes to the past (`snapshots.past`)
+    anything                                 an entry in the feed, if it is on (`activity.feed`)
 """
 
 from collections import Counter

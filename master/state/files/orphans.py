@@ -1,7 +1,7 @@
 """Frees unreachable records in bounded steps.
 
-This module removes the entries of `orphans`, of all kinds (see `records.OrphanKind`). The leader
-names orphans that no session has open. Numbers that are no orphans are ignored.
+This module removes the entries of `orphans`, of all kinds (see `master.state.records.OrphanKind`).
+The leader names orphans that no session has open. Numbers that are no orphans are ignored.
 """
 
 from dfs.messages.common import Done

@@ -20,7 +20,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "snap e", # seconds           # how many are kept, # when the next one is due (ns)
     "snap h", # seconds           nothing: that schedule has `if_changed`; from level 15 on
 
-`_occasions` has further records.
+`occasions` has further records.
 """
 
 import errno

@@ -14,7 +14,7 @@ snapshot is removed, the record goes to its next holder t, unless the row has an
 on with a lower number: that one serves t and all older snapshots. Otherwise it is dropped.
 
 An extent in the past refers to its chunk like one in the present. Access times are written without
-this module (`access_times`), so they mean nothing in a snapshot.
+this module (`master.state.files.access_times`), so they mean nothing in a snapshot.
 
 Records are in `settings`. `#` is a number of 64 bits, and a *row* is the number of its table in
 `ROW_TABLES` (one byte), its key, and NUL:

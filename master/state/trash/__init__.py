@@ -12,7 +12,7 @@ nothing of it.
     heirs      follows a file from its earlier inodes to the present one
     fates      stores that, for as long as snapshots or the trash need it
     expiry     keeps inodes for their records, and purges records: in time, or early
-    _read_only refuses changes of the files that only the trash has
+    read_only  refuses changes of the files that only the trash has
 
 `master.state.trash.restoring` brings names back.
 
