@@ -268,7 +268,7 @@ def _check_credential(place: MountOptions, about: dict[str, str | int]) -> None:
 
 
 def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int]) -> None:
-    """Fail if the existing mount has another name for the snapshots. Older mounts report none."""
+    """Fail if the existing mount has another name for the snapshots."""
     name = about.get("snapshots")
     if name is not None and name != os.fsdecode(asked):
         fail(f"{mountpoint}: mounted already, with snapshots={name}; unmount it first")

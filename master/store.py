@@ -25,7 +25,6 @@ import trio
 from dfs.config import Raft
 from dfs.daemon.metrics.instruments import Timings
 from dfs.errors import Failure
-from dfs.rules import levels
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, changes_in_range, merged
 from master.tables import DENTRIES, INODES, SETTINGS, STATE_TABLES
@@ -36,7 +35,7 @@ MEMBERS = "members"  # the masters, replicated
 
 RAFT_TABLES = (JOURNAL, META, MEMBERS)
 
-LOG_LEVEL = levels.HISTORY  # of the state, from which on commits are logged ahead of the file
+LOG_LEVEL = 2  # of the state, from which on commits are logged ahead of the file
 _ENTRY_OVERHEAD_BYTES = 200  # estimated, per key and value in an overlay
 _FIRST_PAGE, _MAX_PAGE = 8, 1024  # pairs that a scan reads at a time; most scans are short
 # An operation reads the same rows of these tables several times, so the file's answers are cached.

@@ -24,6 +24,9 @@ pytestmark = pytest.mark.xdist_group("interface")
 REMOVED = {
     "dfs.client.snapshots:LOOKS",
     "dfs.client.snapshots:LOOK_S",
+    "dfs.messages.audit:TOO_EARLY",
+    "dfs.messages.classes:RETURNS_TOO_EARLY",
+    "dfs.messages.classes:TOO_EARLY",
     "dfs.messages.erasure:LEVEL",
     "dfs.messages.erasure:TOO_EARLY",
     "dfs.messages.mirror:TOO_EARLY",

@@ -2,7 +2,6 @@
 
 from dfs.net.rpc.codec import Message
 
-TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"
 NOBODY = -1  # as a uid: somebody who is not logged in
 LINK_MARK = " link "  # in an address, before the id of the public link that a visitor has used
 # In this order: a rewind's own change, and before the name of a synced device.

@@ -13,8 +13,6 @@ STANDARD_AFTER_S = 86_400
 SECONDS_MAX = 100 * 366 * 86_400
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")  # of classes, tiers, keys and buckets
 NAME_RULE = "use up to 63 letters, digits, '.', '_' and '-'"
-TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
-RETURNS_TOO_EARLY = "--return and --idle auto begin when all nodes run dfs 0.19.0: see `dfs status`"
 UNLIMITED = 2**63 - 1  # as `budget_bytes`
 AUTO_IDLE_S = 16 * 86_400  # the `idle_s` of `--idle auto`, with which use is recorded by the day
 

@@ -570,8 +570,7 @@ class ResetTime(Message, tag=457):
 class NoteTime(Message, tag=458):
     """A command of the log that gives the state the time of its entry.
 
-    `leap`: the times before and after a clock jump that the leader has seen below level 3, or
-    nothing.
+    `leap`: only in entries of old logs, the times before and after a jump of the leader's clock.
     """
 
     leap: tuple[int, int] | None = None

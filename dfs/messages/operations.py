@@ -42,7 +42,7 @@ class Keep(enum.IntEnum):
     ALONE = 1  # for the full time; it does not come back when its directory does
     WITH_DIRECTORY = 2  # for the full time; its directory is removed next
     # For the full time. It comes back with its directory if removals go on without a pause until
-    # that is gone. Below level 9, it does if the directory is removed within an hour.
+    # that is gone.
     IN_RUN = 3
 
 

@@ -32,7 +32,6 @@ from dataclasses import dataclass, replace
 
 from dfs.config import Master
 from dfs.errors import Code, Failure
-from dfs.rules.levels import SPEED
 from dfs.runtime import Env, WriteBatch
 from dfs.runtime.disk import Disk
 from master.backup.changes import Restored
@@ -47,6 +46,7 @@ from master.raft.snapshots import remove_store
 from master.state import StateMachine, queries, recovery
 from master.state.founding import renew_id
 from master.state.level import level_of
+from master.state.old_levels import SPEED
 from master.state.recovery import Recovering
 from master.state.transaction import Transaction
 from master.state.volumes.credential_commands import suspend_all

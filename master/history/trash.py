@@ -128,7 +128,7 @@ class Trash:
         names, after, seen = list[LostName](), b"", 0
         lost = trash.in_directory(self._tables, message.directory, message.after, notes=True)
         for name, versions in groupby(lost, key=lambda one: one[0]):
-            # Pages end between two names. An older client goes on from the last name that it got.
+            # Pages end between two names.
             if seen >= PAGE and (names or message.moved or message.below):
                 return LostNames(tuple(names), False, after)
             found = [(id, record) for _, id, record in versions]

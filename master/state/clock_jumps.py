@@ -23,15 +23,14 @@ from typing import NamedTuple
 from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
-from dfs.rules import levels
 from dfs.rules.namespace.records import FORMAT
 from dfs.rules.namespace.tables import Tables
-from master.state import records, snapshots
+from master.state import old_levels, records, snapshots
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import COUNTERS, SETTINGS
 
-LEVEL = levels.RETENTION
+LEVEL = old_levels.RETENTION
 NS = 10**9
 JUMP_NS = 600 * NS  # a shorter step is no jump
 BEHIND_NS = 60 * NS  # clocks that are less behind the state's time simply catch up

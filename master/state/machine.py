@@ -33,15 +33,7 @@ from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.messages.usage import SpaceSample
 from dfs.messages.volumes import FollowVolume, SetVolume
 from dfs.net.rpc.codec import decode, decode_as
-from dfs.rules.levels import (
-    AT_REST,
-    HARDWARE,
-    KEPT_TRUNCATIONS,
-    PLAIN_NAMES,
-    READ_ONLY_TRASH,
-    REWIND,
-    SPEED,
-)
+from dfs.rules.levels import PLAIN_NAMES
 from dfs.rules.namespace.cloning import is_from_snapshot
 from dfs.rules.namespace.operations import RULES
 from dfs.rules.namespace.records import TIME_MAX_NS
@@ -121,6 +113,14 @@ from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
 from master.state.mirror.volumes import follow_volume
+from master.state.old_levels import (
+    AT_REST,
+    HARDWARE,
+    KEPT_TRUNCATIONS,
+    READ_ONLY_TRASH,
+    REWIND,
+    SPEED,
+)
 from master.state.packs import (
     idleness,
     inode_classes,

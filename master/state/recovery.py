@@ -43,7 +43,6 @@ from dfs.messages.common import Done
 from dfs.rules.chunk import bitmaps
 from dfs.rules.chunk.handles import FILES_END
 from dfs.rules.chunk.redundancy import PIECES_MAX
-from dfs.rules.levels import AT_REST
 from dfs.rules.namespace import shard_inodes
 from dfs.rules.namespace.records import (
     FORMAT,
@@ -64,6 +63,7 @@ from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
 from master.state.files import deferred_sizes
 from master.state.level import level_at_least
+from master.state.old_levels import AT_REST
 from master.state.packs import leftovers
 from master.state.packs.leftovers import Search
 from master.state.quotas.quota_use import without_promises

@@ -12,8 +12,6 @@ from typing import Final
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
-from dfs.rules import levels
-from dfs.rules.levels import AT_REST
 from dfs.rules.namespace.directories import add_entry, find_entry
 from dfs.rules.namespace.records import (
     FORMAT,
@@ -27,7 +25,7 @@ from dfs.rules.namespace.refusals import refusal
 from dfs.rules.namespace.rows import Changes, Rows
 from dfs.rules.namespace.tables import ROW_TABLES
 from master import tables as names
-from master.state import snapshots
+from master.state import old_levels, snapshots
 from master.state.activity import evictions, feed
 from master.state.commands import (
     AdjustCounts,
@@ -38,6 +36,7 @@ from master.state.commands import (
 )
 from master.state.files import effects, name_index
 from master.state.level import level_at_least
+from master.state.old_levels import AT_REST
 from master.state.packs import pack_rows, tiering_records
 from master.state.records import Orphan, OrphanKind
 from master.state.snapshots import past
@@ -73,7 +72,7 @@ _OF_SNAPSHOTS = (
     snapshots.DELETING,
     past.INDEX,
 )
-LEVEL = levels.RETENTION  # from here on the trash is repaired, and the feed has repairs
+LEVEL = old_levels.RETENTION  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
 _OF_PACKS = (pack_rows.PACKS, pack_rows.USES, pack_rows.HOOKS, pack_rows.OBJECTS)
 # These are only dropped.
@@ -162,9 +161,9 @@ def _is_entry(value: bytes) -> bool:
 def _check_change(transaction: Transaction, change: RecordChange) -> None:
     prefixes = _OF_SNAPSHOTS + _OF_TRASH * level_at_least(transaction.tables, LEVEL)
     prefixes += _OF_PACKS * level_at_least(transaction.tables, AT_REST)
-    if not change.after and level_at_least(transaction.tables, levels.EVERY_DAY):
+    if not change.after and level_at_least(transaction.tables, old_levels.EVERY_DAY):
         prefixes += _OF_TENANTS
-    if not change.after and level_at_least(transaction.tables, levels.TWO_WAY_TIERS):
+    if not change.after and level_at_least(transaction.tables, old_levels.TWO_WAY_TIERS):
         prefixes += _OF_TIERS
     is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
     if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:

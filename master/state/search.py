@@ -2,9 +2,9 @@
 
 from dfs.messages.common import Done
 from dfs.messages.search import ExpectSearch
-from dfs.rules.levels import OFFICE
 from dfs.rules.namespace.records import FORMAT
 from dfs.rules.namespace.tables import Tables
+from master.state.old_levels import OFFICE
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 

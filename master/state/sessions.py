@@ -16,7 +16,7 @@ from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.net.rpc.codec import decode, encode
-from dfs.rules.levels import AT_REST, ENCRYPTED_REPLICAS, SPEED, TENANTS
+from dfs.rules.levels import ENCRYPTED_REPLICAS
 from dfs.rules.namespace.records import (
     NUMBER_END,
     decode_blob,
@@ -28,6 +28,7 @@ from dfs.rules.namespace.records import (
 from dfs.rules.namespace.refusals import as_answer
 from master import tables as names
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
+from master.state.old_levels import AT_REST, SPEED, TENANTS
 from master.state.quotas import quota_use
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction

@@ -14,7 +14,6 @@ from dfs.messages.metadata import Numbered
 from dfs.messages.rows import Wanted
 from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.rules.chunk.checksums import checksum
-from dfs.rules.levels import TENANTS
 from dfs.rules.namespace import site_rows
 from dfs.rules.namespace.records import Inode, key_number
 from dfs.rules.namespace.tables import INODES
@@ -28,6 +27,7 @@ from master.state.commands import (
     ReapOrphans,
     SetServer,
 )
+from master.state.old_levels import TENANTS
 from master.state.quotas import quota_use
 from master.state.volumes.reservations import ReserveChunks, ReserveInodes
 from master.tables import CHUNKS

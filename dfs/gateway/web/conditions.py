@@ -96,7 +96,7 @@ def _names(header: str, file: Attributes | None, promotions: int) -> bool:
 
 
 def _folder_tags(header: str) -> list[tuple[int, int, int]]:
-    """Return inode, ctime and time of each tag. Those of 0.3.0 have neither of the times."""
+    """Return inode, ctime and time of each tag. The time may be missing."""
     found = (_OF_FOLDER.fullmatch(tag.strip()) for tag in header.split(","))
     return [(int(one[1], 16), int(one[2], 16), int(one[3] or "0", 16)) for one in found if one]
 

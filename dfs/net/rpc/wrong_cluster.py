@@ -1,7 +1,7 @@
 """Detects configurations that name another cluster, or an address where no master serves.
 
-A wrong address is refused. A wrong name is only pointed out, because releases before 0.2 never
-compared names, so clusters may run with configurations that differ.
+A wrong address is refused. A wrong name is only pointed out, since it does no harm, and a
+running cluster may have configurations that differ in it.
 """
 
 from dfs.errors import Code, Failure

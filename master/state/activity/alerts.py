@@ -19,11 +19,11 @@ from dfs.errors import Code, ignoring
 from dfs.messages.alerts import Alert, DismissAlert
 from dfs.messages.common import Done
 from dfs.net.rpc import codec
-from dfs.rules.levels import ALERT_SCOPES
 from dfs.rules.namespace.records import FORMAT, NUMBER_END, key
 from dfs.rules.namespace.refusals import refusal
 from dfs.rules.namespace.tables import Readable, Tables
 from master.state.level import level_at_least
+from master.state.old_levels import ALERT_SCOPES
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 

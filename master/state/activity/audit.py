@@ -32,7 +32,6 @@ from dfs.messages.audit import (
     NOBODY,
     QUEUE_MAX,
     REWIND_MARK,
-    TOO_EARLY,
     AuditMoved,
     AuditSettings,
     AuditStatus,
@@ -40,19 +39,20 @@ from dfs.messages.audit import (
 )
 from dfs.messages.common import Credentials, Done
 from dfs.net.rpc import codec
-from dfs.rules.levels import IDENTITY, OFFICE, ONE_QUOTA_RECORD, REWIND, SPEED
 from dfs.rules.namespace.paths import HIDDEN
 from dfs.rules.namespace.records import FORMAT, NUMBER_END, key, key_number
 from dfs.rules.namespace.tables import DENTRIES, Tables
 from master.state.chunks.file_chunks import commits_write
 from master.state.commands import RestoreName
 from master.state.files import copy_moves, name_index
+from master.state.old_levels import IDENTITY, OFFICE, ONE_QUOTA_RECORD, REWIND, SPEED
 from master.state.packs import storage_classes
 from master.state.quotas import quota_use
 from master.state.transaction import Transaction
 from master.state.volumes import credentials
 from master.tables import SETTINGS
 
+TOO_EARLY = "the audit trail needs dfs 0.9.0 on all masters and chunkservers; see `dfs status`"
 STATE, COUNTS, QUEUE, REQUESTS = b"audit", b"audit c", b"audit q", b"audit r"
 REQUESTS_KEPT, ID_BYTES = 128, 8
 NAMES_TRIED, TEXT_MAX = 8, 1000

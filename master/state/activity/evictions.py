@@ -14,13 +14,13 @@ import struct
 
 from dfs.errors import quoted
 from dfs.messages.trash import Evicted
-from dfs.rules import levels
 from dfs.rules.namespace.records import FORMAT, fields_of, key
 from dfs.rules.namespace.tables import Readable
+from master.state import old_levels
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = levels.RETENTION
+LEVEL = old_levels.RETENTION
 KEPT_DAYS = 7
 PREFIX = b"evicted"
 _ENTRY = struct.Struct(">Bq2Q")

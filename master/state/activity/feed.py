@@ -32,12 +32,12 @@ from dfs.errors import Code, ignoring
 from dfs.messages.common import Done
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import CreateSmallFile
-from dfs.rules.levels import SYNC
 from dfs.rules.namespace.records import FORMAT, decode_entry, fields_of, key, key_number
 from dfs.rules.namespace.rows import Changes
 from dfs.rules.namespace.tables import DENTRIES, INODES, Tables
 from master.state.commands import PruneFeed, SetFeed
 from master.state.level import level_at_least
+from master.state.old_levels import SYNC
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 

@@ -11,7 +11,6 @@ from typing import NamedTuple
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
 from dfs.rules.chunk import bitmaps
-from dfs.rules.levels import FLAT_MAPS
 from dfs.rules.namespace import extents, queries
 from dfs.rules.namespace.records import NUMBER_END, Extent, Inode, key, key_number
 from dfs.rules.namespace.refusals import refusal
@@ -20,6 +19,7 @@ from dfs.rules.namespace.tables import Readable
 from master import tables as names
 from master.state import founding, records, snapshots
 from master.state.level import level_at_least
+from master.state.old_levels import FLAT_MAPS
 from master.state.packs import pack_rows, storage_classes
 from master.state.records import Chunk
 

@@ -14,7 +14,7 @@ from dfs.messages.mirror import NewChunk
 from dfs.messages.operations import AllocateChunks, CommitWrite, ReplaceChunk
 from dfs.rules.chunk import bitmaps
 from dfs.rules.chunk.redundancy import PIECES_MAX, Redundancy
-from dfs.rules.levels import AT_REST, ENCRYPTED_REPLICAS, FIRST_WRITES
+from dfs.rules.levels import ENCRYPTED_REPLICAS
 from dfs.rules.namespace import attributes, extents
 from dfs.rules.namespace.records import Extent, Inode, key, key2
 from dfs.rules.namespace.refusals import check_regular, refusal
@@ -23,6 +23,7 @@ from master import tables as names
 from master.state import snapshots
 from master.state.chunks import chunkmap, references, replicas
 from master.state.files import deferred_sizes, effects
+from master.state.old_levels import AT_REST, FIRST_WRITES
 from master.state.packs import storage_classes
 from master.state.records import Base, Chunk, is_possible_map
 from master.state.transaction import Transaction

@@ -25,6 +25,7 @@ from dfs.rules.namespace import attributes, extents
 from dfs.rules.namespace.records import FORMAT, ID_END, Inode, check_format, key, key_number
 from dfs.rules.namespace.rows import Rows
 from dfs.rules.namespace.tables import INODES, Tables
+from master.state import old_levels
 from master.state.chunks import chunkmap
 from master.state.commands import CloseEnd
 from master.state.files import effects
@@ -32,7 +33,7 @@ from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = levels.HISTORY  # from here on there are deferred sizes
+LEVEL = old_levels.HISTORY  # from here on there are deferred sizes
 PREFIX = b"open end"
 _VALUE = struct.Struct(">BQQ")
 _SOMEBODY = Credentials(ID_END - 1, ID_END - 1)  # has no right to keep set-id bits

@@ -14,15 +14,15 @@ Records are in `settings`, and are the byte of their format, 1. `#` is a number 
 from itertools import islice
 
 from dfs.messages.common import Done
-from dfs.rules import levels
 from dfs.rules.namespace.records import FORMAT, NUMBER_END, decode_entry, key, key_number
 from dfs.rules.namespace.rows import Changes
 from dfs.rules.namespace.tables import DENTRIES, Readable
+from master.state import old_levels
 from master.state.commands import IndexNames
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = levels.HISTORY  # from here on there may be an index
+LEVEL = old_levels.HISTORY  # from here on there may be an index
 ON, NAMES = b"names on", b"names i"
 NAMES_MAX = 65536  # per command, whatever the command asks for
 _EMPTY = bytes([FORMAT])

@@ -17,7 +17,6 @@ import stat
 from typing import NamedTuple
 
 from dfs.messages.common import Credentials
-from dfs.rules.levels import SPEED
 from dfs.rules.namespace import saves
 from dfs.rules.namespace.paths import HIDDEN
 from dfs.rules.namespace.permissions import READ, WRITE, may, owns
@@ -29,6 +28,7 @@ from master.state.files import copy_moves, name_index
 from master.state.files.expiring_notes import ExpiringNotes
 from master.state.identities import records
 from master.state.identities.records import Version
+from master.state.old_levels import SPEED
 from master.state.snapshots.past import is_named
 from master.state.transaction import Transaction
 from master.state.trash import records as trash

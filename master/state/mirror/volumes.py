@@ -12,7 +12,6 @@ from dfs.messages.common import Done
 from dfs.messages.credentials import CopyCredentials, CredentialState
 from dfs.messages.shards import Hold, HoldVolume
 from dfs.messages.volumes import FollowVolume, Volume, VolumeStep
-from dfs.rules.levels import MIRRORED_VOLUMES
 from dfs.rules.namespace import xattrs
 from dfs.rules.namespace.junctions import MOVED, UNUSABLE
 from dfs.rules.namespace.queries import find_inode
@@ -21,6 +20,7 @@ from dfs.rules.namespace.snapshot_inodes import INODE_END
 from dfs.rules.namespace.tables import Tables
 from master.state.level import level_at_least
 from master.state.mirror.records import site_of
+from master.state.old_levels import MIRRORED_VOLUMES
 from master.state.transaction import Transaction
 from master.state.volumes import credentials, volume_borders, volume_holds, volume_rows
 from master.state.volumes.credential_commands import has_numbers_of_source

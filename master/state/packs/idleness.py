@@ -12,14 +12,14 @@ there (`master.packs.tiering`), and this module checks that they may.
 import stat
 
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, RETURNS_TOO_EARLY, StorageClass
+from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
 from dfs.net.rpc.codec import encode
-from dfs.rules.levels import TWO_WAY_TIERS
 from dfs.rules.namespace import storage_classes as rules
 from dfs.rules.namespace.records import NUMBER_END, Inode, encode_blob, key
 from dfs.rules.namespace.tables import Tables
+from master.state.old_levels import TWO_WAY_TIERS
 from master.state.packs import inode_classes, storage_classes
 from master.state.packs import tiering_records as records
 from master.state.packs.pack_commands import PassOnIdle
@@ -27,6 +27,7 @@ from master.state.packs.tiering_records import DEMANDS, HEATS, LEDGERS, PutUses,
 from master.state.transaction import Transaction
 from master.tables import INODES, SETTINGS
 
+RETURNS_TOO_EARLY = "--return and --idle auto begin when all nodes run dfs 0.19.0: see `dfs status`"
 NS = 10**9
 DAY_S = 86_400
 

@@ -11,7 +11,6 @@ from dfs.messages.classes import NEVER
 from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
 from dfs.messages.operations import SetClass
-from dfs.rules.levels import TWO_WAY_TIERS
 from dfs.rules.namespace import extents
 from dfs.rules.namespace import storage_classes as rules
 from dfs.rules.namespace.queries import find_inode
@@ -19,6 +18,7 @@ from dfs.rules.namespace.records import key
 from dfs.rules.namespace.rows import Rows
 from master.state.chunks.chunkmap import find_chunk
 from master.state.files import effects
+from master.state.old_levels import TWO_WAY_TIERS
 from master.state.packs import storage_classes
 from master.state.packs.pack_commands import FollowClasses, SetChunkClasses
 from master.state.records import Chunk

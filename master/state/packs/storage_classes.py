@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, STANDARD_AFTER_S, TOO_EARLY, StorageClass
+from dfs.messages.classes import NEVER, STANDARD_AFTER_S, StorageClass
 from dfs.messages.common import Done
 from dfs.net.rpc.codec import Message, decode_as, encode
 from dfs.rules.levels import ENCRYPTED_REPLICAS
@@ -23,6 +23,7 @@ from master.state.packs.pack_commands import PutClass
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
+TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
 CLASSES = b"pack c"
 
 

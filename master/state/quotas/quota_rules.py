@@ -12,7 +12,6 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import RoomTaken
 from dfs.messages.operations import InheritQuota, QuotaState, SetQuota, TakeRoom, TemporaryStep
-from dfs.rules.levels import ACCESS_RULES
 from dfs.rules.namespace import quotas
 from dfs.rules.namespace.quotas import Use
 from dfs.rules.namespace.records import NUMBER_END, Inode, key
@@ -21,6 +20,7 @@ from dfs.rules.namespace.rows import Rows
 from dfs.rules.namespace.tables import INODES, Tables
 from master import tables as names
 from master.state.files import effects
+from master.state.old_levels import ACCESS_RULES
 from master.state.quotas import quota_use, temporary_quotas
 from master.state.quotas.quota_use import Quota
 from master.state.transaction import Transaction

@@ -29,13 +29,13 @@ from dfs.messages.operations import (
     SetAttributes,
     SetContents,
 )
-from dfs.rules.levels import TENANTS
 from dfs.rules.namespace import quotas
 from dfs.rules.namespace.quotas import Use
 from dfs.rules.namespace.records import FORMAT, Inode, check_format, key, key2, key_number, range_of
 from dfs.rules.namespace.rows import Rows
 from dfs.rules.namespace.tables import Tables
 from master import tables as names
+from master.state.old_levels import TENANTS
 from master.state.transaction import Transaction
 
 _QUOTA = struct.Struct(">BBQ2Q2q2Q")

@@ -33,8 +33,6 @@ from dfs.errors import Code, ignoring
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.snapshots import ON_ALERT, Schedule, SetAccess, SetSchedule, Snapshot
-from dfs.rules import levels
-from dfs.rules.levels import MIRROR, OWN_UNDOS, REWIND, SYNC
 from dfs.rules.namespace import queries, snapshot_inodes
 from dfs.rules.namespace.records import (
     FORMAT,
@@ -46,6 +44,7 @@ from dfs.rules.namespace.records import (
 )
 from dfs.rules.namespace.refusals import refusal
 from dfs.rules.namespace.tables import Readable, Tables
+from master.state import old_levels
 from master.state.activity import alerts, evictions, feed
 from master.state.commands import (
     DropSnapshot,
@@ -57,12 +56,13 @@ from master.state.commands import (
 from master.state.erasure import records as erasures
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
+from master.state.old_levels import MIRROR, OWN_UNDOS, REWIND, SYNC
 from master.state.records import decode_number, encode_number
 from master.state.snapshots import occasions
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = levels.HISTORY  # from here on there are snapshots
+LEVEL = old_levels.HISTORY  # from here on there are snapshots
 SNAPSHOTS_MAX = 10_000
 SCHEDULES_MAX = 16
 DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9

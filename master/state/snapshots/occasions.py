@@ -20,11 +20,11 @@ from typing import NamedTuple
 
 from dfs.errors import Code, Failure
 from dfs.messages.snapshots import BEFORE_REWIND, ON_ALERT
-from dfs.rules.levels import REWIND
 from dfs.rules.namespace.records import FORMAT, NUMBER_END, key, key2, key_number
 from dfs.rules.namespace.tables import Readable, Tables
 from master.state.activity import alerts
 from master.state.level import level_at_least
+from master.state.old_levels import REWIND
 from master.tables import SETTINGS
 
 OCCASIONS, TARGETS = b"snap o", b"snap k"

@@ -29,7 +29,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.trash import How
-from dfs.rules.levels import CLOSED_PAST, IDENTITY
+from dfs.rules.levels import CLOSED_PAST
 from dfs.rules.namespace.queries import find_inode
 from dfs.rules.namespace.records import (
     ID_END,
@@ -47,6 +47,7 @@ from master.state.commands import RestoreName
 from master.state.files import copy_moves
 from master.state.identities import records as identities
 from master.state.level import level_at_least
+from master.state.old_levels import IDENTITY
 from master.state.quotas import quota_use
 from master.state.transaction import Transaction
 from master.state.trash import (

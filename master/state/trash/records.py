@@ -30,7 +30,6 @@ from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.trash import How
-from dfs.rules import levels
 from dfs.rules.namespace.records import (
     FORMAT,
     NUMBER_END,
@@ -45,13 +44,14 @@ from dfs.rules.namespace.records import (
     range_of,
 )
 from dfs.rules.namespace.tables import DENTRIES, INODES, Readable, Tables
+from master.state import old_levels
 from master.state.transaction import Transaction
 from master.state.trash import trash_usage
 from master.state.volumes import volume_rows
 from master.tables import ORPHANS, SETTINGS
 
-LEVEL = levels.HISTORY  # from here on there is a trash
-TREES_LEVEL = levels.RETENTION  # from here on it keeps removed trees whole, and has notes
+LEVEL = old_levels.HISTORY  # from here on there is a trash
+TREES_LEVEL = old_levels.RETENTION  # from here on it keeps removed trees whole, and has notes
 DAYS, DAYS_MAX = 30, 36_500  # retention of the trash: the default, and the most that can be set
 DAY_NS = 86_400 * 10**9
 LOOKS_AT = 16  # names that a directory has lost, to see when they end

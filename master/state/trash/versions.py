@@ -16,13 +16,13 @@ import stat
 from itertools import takewhile
 
 from dfs.messages.trash import How
-from dfs.rules.levels import IDENTITY, LAST_DELETION
 from dfs.rules.namespace import saves
 from dfs.rules.namespace.queries import find_inode
 from dfs.rules.namespace.records import Inode, decode_entry, key, key_number
 from dfs.rules.namespace.rows import Changes
 from dfs.rules.namespace.tables import DENTRIES, INODES, Tables
 from master.state.files import copy_moves
+from master.state.old_levels import IDENTITY, LAST_DELETION
 from master.state.transaction import Transaction
 from master.state.trash import records, trees
 from master.state.trash.expiry import forget

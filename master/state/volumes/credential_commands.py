@@ -27,12 +27,12 @@ from dfs.messages.credentials import (
     Role,
 )
 from dfs.net.rpc.codec import decode_as
-from dfs.rules.levels import EVERY_DAY
 from dfs.rules.namespace.records import decode_blob
 from dfs.rules.namespace.tables import Tables
 from dfs.runtime.disk import WriteBatch
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
+from master.state.old_levels import EVERY_DAY
 from master.state.transaction import Transaction
 from master.state.volumes import credentials, volume_borders, volume_rows
 from master.tables import SETTINGS

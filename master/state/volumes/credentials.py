@@ -27,10 +27,10 @@ from dfs.messages.credentials import (
 )
 from dfs.net.rpc.admission import refused
 from dfs.net.rpc.codec import decode_as, encode
-from dfs.rules.levels import TENANTS
 from dfs.rules.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key_number
 from dfs.rules.namespace.tables import Readable, Tables
 from master.state.mirror.records import must_be_writable
+from master.state.old_levels import TENANTS
 from master.state.transaction import Transaction
 from master.state.volumes import volume_rows
 from master.tables import SETTINGS

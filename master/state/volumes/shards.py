@@ -22,10 +22,10 @@ from dfs.layout import LAST_SHARD
 from dfs.messages.common import Done
 from dfs.messages.shards import Junction, PutShard, Shards
 from dfs.net.rpc.codec import decode_as, encode
-from dfs.rules.levels import SHARDS
 from dfs.rules.namespace import flags, shard_inodes
 from dfs.rules.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key, key_number
 from dfs.rules.namespace.tables import Readable, Tables
+from master.state.old_levels import SHARDS
 from master.state.records import decode_number, encode_number
 from master.tables import SETTINGS
 

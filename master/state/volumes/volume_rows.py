@@ -18,11 +18,11 @@ from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.volumes import Volume
 from dfs.net.rpc.codec import decode_as, encode
-from dfs.rules.levels import QUOTA_RENAMES, TENANTS
 from dfs.rules.namespace.queries import find_inode
 from dfs.rules.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key
 from dfs.rules.namespace.tables import INODES, Readable, Tables
 from master.state.level import level_at_least
+from master.state.old_levels import QUOTA_RENAMES, TENANTS
 from master.state.quotas.quota_use import Quota
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction

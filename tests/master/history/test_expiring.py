@@ -14,7 +14,6 @@ from dfs.messages.alerts import Alert, DismissAlert
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.snapshots import BEFORE_REWIND, SetSchedule
-from dfs.rules.levels import REWIND, SHARDS
 from dfs.rules.namespace.paths import HIDDEN
 from master.access import space
 from master.history import trash_limits
@@ -22,6 +21,7 @@ from master.history.snapshots import retention, service
 from master.history.snapshots.fallbacks import fallbacks
 from master.state import snapshots as state
 from master.state.commands import ProtectSnapshot, RaiseLevel, SkipSnapshot, TakeSnapshot
+from master.state.old_levels import REWIND, SHARDS
 from master.state.snapshots import occasions
 from tests.client.scene import MIB
 from tests.master.history.expiring import before_rewind, eventually, listed, next_hour

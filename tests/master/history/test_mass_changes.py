@@ -16,7 +16,6 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.credentials import Role
 from dfs.messages.operations import Keep, Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.snapshots import ON_ALERT
-from dfs.rules.levels import ALERT_SCOPES, REWIND
 from dfs.rules.namespace.paths import HIDDEN
 from dfs.rules.namespace.records import key
 from dfs.rules.namespace.rights import S3_RECORD
@@ -25,6 +24,7 @@ from master.history.snapshots import service as snapshot_service
 from master.state import snapshots
 from master.state.activity import alerts as activity_alerts
 from master.state.commands import RaiseLevel
+from master.state.old_levels import ALERT_SCOPES, REWIND
 from master.tables import SETTINGS
 from tests.gateway.s3.inside import BUCKET, USERS, Inside, play_inside
 from tests.master.history.expiring import before_rewind, eventually, first_alert, listed, next_hour

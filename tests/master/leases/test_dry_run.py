@@ -20,7 +20,7 @@ from dfs.messages.operations import (
 )
 from dfs.net.rpc.codec import encode
 from dfs.rules.chunk.checksums import checksum
-from dfs.rules.levels import HIGHEST, SYNC
+from dfs.rules.levels import HIGHEST
 from dfs.rules.namespace.records import key
 from master.leases.dry_run import (
     Scratch,
@@ -39,6 +39,7 @@ from master.state.commands import (
     TakeNumbers,
     TakeSnapshot,
 )
+from master.state.old_levels import SYNC
 from master.tables import SERVERS, SETTINGS
 from tests.master.state.machine_driver import SESSION, Driver
 

@@ -9,7 +9,6 @@ import pytest
 from dfs.messages.classes import NEVER, UNLIMITED, Returns, StorageClass
 from dfs.messages.common import ROOT, Done, Refused
 from dfs.messages.operations import SetClass
-from dfs.rules.levels import TWO_WAY_TIERS
 from dfs.rules.namespace.queries import find_inode
 from dfs.rules.namespace.records import key
 from master.check.state import check_state
@@ -18,6 +17,7 @@ from master.packs.tiering.heat import after_use
 from master.packs.tiering.returning import Candidate, Round
 from master.scanning.findings import Found
 from master.state.commands import RaiseLevel
+from master.state.old_levels import TWO_WAY_TIERS
 from master.state.packs import tiering_records as records
 from master.state.packs.idleness import DAY_S, NS
 from master.state.packs.pack_commands import PassOnIdle, PutClass

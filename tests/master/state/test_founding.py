@@ -3,9 +3,9 @@
 import msgspec
 
 from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap
-from dfs.rules.levels import SPEED
 from master.state import founding, sessions
 from master.state.commands import RaiseLevel
+from master.state.old_levels import SPEED
 from master.state.transaction import Transaction
 from tests.master.state.machine_driver import Driver
 

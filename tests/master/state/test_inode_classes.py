@@ -9,11 +9,11 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT, Done
 from dfs.messages.metadata import ClassSet, Numbered
 from dfs.messages.operations import CloneChunks, MakeLink, Rename, ReplaceChunk, SetClass
-from dfs.rules.levels import AT_REST
 from dfs.rules.namespace.records import Inode, decode_blob, key, key2, new_inode
 from master.leases.dry_run import dry_run
 from master.state import queries, trash
 from master.state.commands import ApplyOperations, RaiseLevel, RestoreName
+from master.state.old_levels import AT_REST
 from master.state.packs.inode_classes import CHUNKS_AT_ONCE
 from master.state.packs.pack_commands import PutClass
 from master.tables import ANSWERS, CHUNKS

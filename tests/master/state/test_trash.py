@@ -22,11 +22,11 @@ from dfs.messages.operations import (
 )
 from dfs.messages.trash import How
 from dfs.rules.chunk.checksums import checksum
-from dfs.rules.levels import IDENTITY, READ_ONLY_TRASH
 from dfs.rules.namespace import extents
 from dfs.rules.namespace.records import key
 from master.state import queries, trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
+from master.state.old_levels import IDENTITY, READ_ONLY_TRASH
 from master.state.trash import DAY_NS, LEVEL
 from tests.master.state import invariants
 from tests.master.state.machine_driver import ALICE, BOB, Driver

@@ -6,11 +6,11 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, QuotaState, SetQuota, Unlink
 from dfs.messages.trash import Eviction, Why
-from dfs.rules.levels import LAST_DELETION
 from master.history import restore_steps
 from master.state import queries, trash
 from master.state.activity import evictions
 from master.state.commands import EvictLost, ForgetLost, KeepLost
+from master.state.old_levels import LAST_DELETION
 from master.state.trash import DAY_NS, records, trees
 from tests.master.state import invariants
 from tests.master.state.machine_driver import BOB
