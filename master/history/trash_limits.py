@@ -34,7 +34,7 @@ from typing import NamedTuple
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.cluster import ServerMode
 from dfs.messages.common import Refused
 from dfs.messages.trash import Eviction
@@ -361,7 +361,9 @@ class TrashLimits:
         self._low_since_ns = min(self._low_since_ns, now_ns) if free < low_bytes else math.inf
         coming = self._coming_bytes()
         if self._is_asked():  # the writer's disks are full, whatever the others have
-            return max(high_bytes - free, FREED_LEAST * total, 1) - coming
+            # An eviction takes seconds to show. With steps of less than a chunk, as on a small
+            # cluster, the writer's time would run out while history remains (J18).
+            return max(high_bytes - free, FREED_LEAST * total, CHUNK_BYTES) - coming
         if self._is_room_wanted:
             return self._missing_for_volumes()
         is_lasting = now_ns >= self._low_since_ns + SHORT_S * 1e9 and not self._awaits_servers()

@@ -11,7 +11,7 @@ from functools import partial
 import trio
 
 from dfs.config import ChunkserverLimits, MasterLimits
-from dfs.errors import FREEING_S, Failure
+from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.trash import SetKeep
@@ -88,25 +88,23 @@ class Filling:
                     self.removed[row.inode] = self.world.clock.monotonic()
             await trio.sleep_forever()
 
-    def check_full(self, began, opened):
+    def check_full(self, began):
         """A server has at most one replica of a chunk, so only live files may fill it (J18).
 
-        A removal counts once it has surely reached the leader. A writer that has waited for as
-        long as it may is refused whatever holds the space.
+        A removal counts once it has surely reached the leader.
         """
         now = self.world.clock.monotonic()
         known_at = began - 1.0 - 2 * self.stall_s
         live = [size for file, size in self.live.items() if self.removed.get(file, now) > known_at]
         held_bytes = sum(live) + len(live) * REPLICA_BYTES
         is_full = held_bytes > self.space_bytes - self.capacity_bytes // 50  # the reserve for packs
-        assert is_full or now - opened > FREEING_S, f"ENOSPC with {sum(live)} live bytes"
+        assert is_full, f"ENOSPC with {sum(live)} live bytes"
 
     async def store_until_refused(self, client, folder, chance):
         stored, clock = {}, self.world.clock
         while True:
             data, step = chance.randbytes(chance.choice(SIZES)), chance.choice((10_240, 1 << 20))
             file = await rig.create(client, folder, b"%d" % len(stored))
-            opened = clock.monotonic()
             try:
                 for offset in range(0, len(data), step):
                     began = clock.monotonic()
@@ -116,7 +114,7 @@ class Filling:
                 if errno_of(failure) != errno.ENOSPC:
                     raise
                 assert self.stall_s or clock.monotonic() - began < REFUSED_WITHIN_S
-                self.check_full(began, opened)
+                self.check_full(began)
                 self.refusals += 1
                 return stored
             finally:

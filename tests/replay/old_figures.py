@@ -4,10 +4,12 @@ import trio
 
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
+from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.trash import SetKeep
+from master.chunks.deletions import grace_s_of
 from master.chunks.servers import LiveServer
 from tests.replay.rig import ANN
 from tests.replay.scenes import LARGE, OTHER, scene
@@ -40,6 +42,22 @@ async def the_trash_gives_way_on_disks_that_have_filled_since_their_last_report(
         taps.replace(LiveServer, "take_heartbeat", lambda *_: None)
         s.fill_disks()
         await s.clock.sleep(2.0)
+        await takes_more(s, file)
+
+
+@scene()
+async def a_small_cluster_frees_enough_of_its_trash_while_the_writer_waits(s):
+    names = [b"old-%d" % number for number in range(40)]
+    for name in names:
+        await (await s.file(name, LARGE * 4)).close()
+    await s.clock.sleep(30.0)
+    for name in names:
+        await s.ann.perform(ops.Unlink(s.top, name, ANN))
+    file = await without_credit(s)
+    s.fill_disks(-150 * len(LARGE))  # the figures show no less than 0, so more is missing
+    await s.clock.sleep(2.0)
+    with Taps() as taps:  # the simulator's own grace is shorter than a user's
+        taps.edit(grace_s_of, "limits.deletion_grace_s,", f"{MasterLimits().deletion_grace_s},")
         await takes_more(s, file)
 
 

@@ -16,7 +16,6 @@ from contextlib import closing, contextmanager, suppress
 
 import pytest
 
-from dfs.errors import FREEING_S
 from dfs.rules.levels import REMAINS
 from tests.stored.cluster import facts, fill
 from tests.waiting import until
@@ -232,8 +231,7 @@ def test_a_program_that_succeeds_on_a_filling_cluster_leaves_a_whole_file(
         for turn in range(times):
             places, sizes, seconds = zip(*pool.map(work, range(count), [turn] * count), strict=True)
             print(f"fill {turn}: {sum(sizes)} bytes, refused after {seconds} s", flush=True)
-            # The trash gives way in steps, of which a writer can wait for only two or three (J18).
-            assert sum(sizes) > FULL_BYTES or max(seconds) > FREEING_S
+            assert sum(sizes) > FULL_BYTES
             for place in places:
                 shutil.rmtree(place)
 
