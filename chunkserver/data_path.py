@@ -24,7 +24,7 @@ from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from chunkserver.disk.synced_writes import fits_one_trip, write_and_sync
+from chunkserver.disk.syncs import fits_one_trip
 from chunkserver.writes import chain
 from chunkserver.writes.chain import ChainRequest
 from chunkserver.writes.chain_waits import WaitingRequests
@@ -142,7 +142,7 @@ class DataPath:
 
     def _sync_at_once(self, entry: ReplicaEntry, written_bytes: int) -> bool:
         is_alone = self._note_synced_write(entry, written_bytes)
-        return self._store.sync_at_once(entry, is_alone=is_alone)
+        return self._store.syncs.sync_at_once(entry, is_alone=is_alone)
 
     def _note_synced_write(self, entry: ReplicaEntry, written_bytes: int) -> bool:
         """Returns whether this server has served nothing else since the replica's last one."""
@@ -152,7 +152,7 @@ class DataPath:
 
     async def _after_sync(self, handle: int, answer: ChunkChanged) -> ChunkChanged:
         with trio.CancelScope(shield=True):
-            await self._store.sync(handle)
+            await self._store.syncs.sync(handle)
         return answer
 
     async def _admitted[T](self, request: Request, turn: Turn, change: Awaitable[T]) -> T:
@@ -175,7 +175,7 @@ class DataPath:
             end = End(message.note, message.end_bytes)
             if message.sync and fits_one_trip(entry, parts):
                 is_alone = self._note_synced_write(entry, len(payload))
-                await write_and_sync(self._store, entry, parts, end, is_alone=is_alone)
+                await self._store.syncs.write_and_sync(entry, parts, end, is_alone=is_alone)
             else:
                 await self._store.write_parts(entry, parts, end)
                 self.streams.written(entry, len(payload))
@@ -467,7 +467,7 @@ class _Here:
             await self._apply(self.entry)
             self.turn.leave()
             if self._sync:
-                await self._store.sync(self.entry.handle)
+                await self._store.syncs.sync(self.entry.handle)
         except Failure as error:
             self.failure = error
         finally:

@@ -122,7 +122,7 @@ class ChunkserverMetrics:
         yield gauge(
             "dfs_chunkserver_unsynced_replicas",
             "Replicas written to and not synced since.",
-            store.in_use_count,
+            store.syncs.in_use_count,
         )
 
     def _disks(self) -> Iterator[Metric]:

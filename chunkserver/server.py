@@ -137,7 +137,7 @@ class ChunkServer:
             nursery.start_soon(control.run)
             nursery.start_soon(data_path.waiting.run)
             nursery.start_soon(data_path.streams.run)
-            nursery.start_soon(self.store.bring_to_rest)
+            nursery.start_soon(self.store.syncs.bring_to_rest)
             nursery.start_soon(fence_while_away, self._env, self.store, data_path.fence)
             nursery.start_soon(scrub.run)
             nursery.start_soon(moving.run)

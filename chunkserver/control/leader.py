@@ -502,7 +502,7 @@ class ControlConnection:
                 unknown = await self._report(connection, replicas)
                 reported = {replica.handle: replica.version for replica in replicas}
                 idle = [h for h in unknown if h not in self._copying]
-                idle = [h for h in idle if not self._store.is_changing(h)]
+                idle = [h for h in idle if not self._store.syncs.is_changing(h)]
                 if idle:
                     unwanted = [(handle, reported[handle]) for handle in idle]
                     await self._store.isolation.run(partial(self._delete, unwanted))

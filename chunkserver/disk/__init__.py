@@ -1,7 +1,7 @@
 """Stores replicas on disks: their files, their checksums, and damage.
 
-- `store` knows all replicas, and syncs them. `datadir` has those of one disk, and `changes` the
-  work that concerns both a replica and its disk.
+- `store` knows all replicas, and `syncs` makes their changes durable. `datadir` has the replicas of
+  one disk, and `changes` the work that concerns both a replica and its disk.
 - `chunk_queues` serializes work on a chunk. `io_threads` chooses the thread that waits for a disk.
 - `replica` changes a replica in an order that survives a stop at any moment: first its `headers`
   announce the change, then its `blocks` and their checksums (`block_table`) are written. `format`

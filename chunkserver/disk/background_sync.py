@@ -72,7 +72,7 @@ class Streams:
                 entry.unsynced_bytes = 0
                 await entry.directory.run(partial(_write_out, entry.directory, handle), waits=True)
             else:
-                await self._store.sync(handle)
+                await self._store.syncs.sync(handle)
         except Failure as error:  # the disk counts as failed, so the client's own sync fails, too
             if error.code is not Code.NO_REPLICA:
                 log.error("%s: replica %x not synced: %s", self._env.name, handle, error)

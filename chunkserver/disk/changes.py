@@ -1,6 +1,6 @@
 """Changes that concern both a replica and its disk: free space, the file's name, the quarantine.
 
-They may block, and raise OSError. `store` runs them in the disk's lane.
+They may block, and raise OSError. `store` and `syncs` run them in the disk's lane.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
 """The entry of a replica in a server's index, and work on the files of several entries at once.
 
 An entry outlives the open file, so it keeps what the header on the disk may not say yet. Only the
-`Store` and its `OpenReplicas` change entries.
+`Store`, its `Syncs` and its `OpenReplicas` change entries.
 """
 
 from collections.abc import Callable, Sequence

@@ -183,7 +183,7 @@ class ReplicaMover:
     def _quiet_first(self, source: DataDir) -> Iterator[ReplicaEntry]:
         """The replicas of a disk; first those that nobody writes to."""
         entries = self._store.on(source, -1)
-        return iter(sorted(entries, key=lambda entry: self._store.is_changing(entry.handle)))
+        return iter(sorted(entries, key=lambda entry: self._store.syncs.is_changing(entry.handle)))
 
     async def _empty(self, source: DataDir) -> None:
         """Move what can be moved now."""

@@ -2,12 +2,7 @@
 
 The index (handle -> `ReplicaEntry`) is read from the disks at the start (`disk_scans`). The number
 of open files is limited (`open_replicas`). Every access to a replica needs its chunk's turn
-(`chunk_queues`), and runs in the lane of its disk (`run`).
-
-A replica is in use from its first change until a sync during which nothing was written. Then its
-intent is empty, the replica is at rest, and it needs no recovery after a stop. Replicas are synced
-one after another some time after their last sync or first change, even if no client requested it. A
-sync takes the chunk's turn only at its beginning and end, so that writes can go on meanwhile.
+(`chunk_queues`), and runs in the lane of its disk (`run`). `syncs` makes changes durable.
 
 If a change fails, the replica is closed, and recovered when it is opened again. It then serves
 nobody until it is resynced with the other replicas of its chunk.
@@ -16,7 +11,6 @@ Errors: Failure NO_REPLICA, CORRUPT, DISK; `detail` is this server's address.
 """
 
 import logging
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import groupby
@@ -32,11 +26,11 @@ from chunkserver.disk.disk_choice import DiskChoice
 from chunkserver.disk.disk_scans import DiskScans
 from chunkserver.disk.entries import ReplicaEntry, together
 from chunkserver.disk.format import Header, block_bits, block_count, new_header
-from chunkserver.disk.indexing import update_index
 from chunkserver.disk.isolation import Isolation
 from chunkserver.disk.read_order import ReadOrder
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.replica_index import ReplicaIndex
+from chunkserver.disk.syncs import Syncs
 from chunkserver.disk.unreadable import note_unreadable
 from chunkserver.meter import StoreMeter
 from dfs.config import Chunkserver
@@ -50,9 +44,6 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
-
-FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
-_IDLE_MIN_S = 0.1  # between two looks for work, if `rest_after_s` is shorter
 ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
 
@@ -69,11 +60,9 @@ class Store(ReplicaIndex):
         self._scans = DiskScans(env, config, self.directories)
         self._read_order = ReadOrder()
         self._choice = DiskChoice(self.directories)
+        self.syncs = Syncs(env, config.limits, self)
         self.isolation = Isolation()
         self._left: dict[DataDir, list[ReplicaEntry]] = {}  # of hung disks, see `leave`
-        # Handle -> the time since when it is in use.
-        self._in_use: OrderedDict[int, float] = OrderedDict()
-        self._resting: dict[int, None] = {}  # no longer in use, and being synced
         self._unreported: dict[int, None] = {}  # replicas that the leader does not know of yet
         self.has_unreported = trio.Event()  # set when there are some; replaced when they are taken
         self.is_reporting = False  # whether a full report pauses between its pages
@@ -136,36 +125,14 @@ class Store(ReplicaIndex):
         directory.replicas += 1
         self.index[header.handle] = new
         if header.intent:
-            self._uses(header.handle)
+            self.syncs.mark_in_use(header.handle)
 
     async def stop(self) -> None:
         """Sync the written replicas within the time limit, and close all files."""
-        with self._env.clock.move_on_after(self._limits.stop_sync_s):
-            async with trio.open_nursery() as nursery:
-                for directory in self.directories:
-                    nursery.start_soon(self._stop_disk, directory)
+        await self.syncs.stop()
         self.open_replicas.close_all()
 
-    async def _stop_disk(self, directory: DataDir) -> None:
-        while (handle := self._longest_in_use(directory)) is not None:
-            await self._rest(handle)
-        at_least = 1 if directory.index.has_records else self._limits.index_after_replicas
-        await update_index(self._env, directory, self.turns, at_least=at_least)
-
     # -- queries
-
-    async def distrust(self, directory: DataDir) -> None:
-        """The disk is an old copy: its replicas become LOST, whatever their headers say."""
-        self._rivals = {h: e for h, e in self._rivals.items() if e.directory is not directory}
-        for entry in self.on(directory, 0):
-            async with self.turns.enter(entry.handle):
-                if rival := self.take_rival(entry):
-                    self._list_again(rival, in_place_of=entry)
-                elif entry.replica is None:
-                    _distrust(entry)
-                elif entry.state is not ReplicaState.JOINING:
-                    await self.run(entry, lambda r: r.distrust(), waits=True)
-        directory.old = frozenset(e.handle for e in self.on(directory, 0) if e.is_lost)
 
     @property
     def env(self) -> Env:
@@ -174,18 +141,6 @@ class Store(ReplicaIndex):
     @property
     def open_count(self) -> int:
         return len(self.open_replicas)
-
-    @property
-    def in_use_count(self) -> int:
-        return len(self._in_use)
-
-    def in_use(self) -> list[int]:
-        """Return the replicas that may have data which is not synced."""
-        return [*self._in_use, *self._resting]
-
-    def is_changing(self, handle: int) -> bool:
-        """Whether the replica was written recently."""
-        return handle in self._in_use
 
     async def measure(self) -> tuple[DiskReport, ...]:
         """Measure the free space of all disks at the same time."""
@@ -277,7 +232,7 @@ class Store(ReplicaIndex):
         """Run work that writes. Raises Failure DISK EROFS on a read-only disk."""
         entry.directory.must_be_writable()
         await self.run(entry, work, waits=waits)
-        self._uses(entry.handle)
+        self.syncs.mark_in_use(entry.handle)
 
     async def write(
         self, entry: ReplicaEntry, offset: int, data: memoryview, packed: bytes
@@ -309,7 +264,7 @@ class Store(ReplicaIndex):
         write = partial(changes.write, directory, parts, end, replica)
         self.run_inline(entry, replica, lambda _: directory.lane.run_inline(write))
         self._note(entry, replica)
-        self._uses(entry.handle)
+        self.syncs.mark_in_use(entry.handle)
         return True
 
     async def truncate(self, entry: ReplicaEntry, generation: int, length_bytes: int) -> None:
@@ -373,7 +328,9 @@ class Store(ReplicaIndex):
         """Run a check. If it has repaired something, that is synced later."""
         await self.run(entry, work, waits=True)
         if entry.replica is not None and entry.replica.dirty:
-            self._uses(entry.handle)
+            self.syncs.mark_in_use(entry.handle)
+
+    # -- creating and removing replicas
 
     async def create(
         self,
@@ -398,7 +355,7 @@ class Store(ReplicaIndex):
         self.index[handle] = entry
         directory.replicas += 1
         self._keep_open(entry, replica)
-        self._uses(handle)
+        self.syncs.mark_in_use(handle)
         self._queue_reports([handle])
         return entry
 
@@ -499,7 +456,7 @@ class Store(ReplicaIndex):
     def _unlist(self, entry: ReplicaEntry) -> None:
         entry.directory.replicas -= 1
         del self.index[entry.handle]
-        self._in_use.pop(entry.handle, None)
+        self.syncs.forget(entry.handle)
 
     async def lose(self, entry: ReplicaEntry, why: str) -> None:
         """Put a bad replica's file into quarantine, and let the leader replace the replica."""
@@ -536,6 +493,19 @@ class Store(ReplicaIndex):
                 if copy and (copy.state, copy.version) == (ReplicaState.JOINING, entry.version):
                     self._list_again(entry, in_place_of=copy)
 
+    async def distrust(self, directory: DataDir) -> None:
+        """The disk is an old copy: its replicas become LOST, whatever their headers say."""
+        self._rivals = {h: e for h, e in self._rivals.items() if e.directory is not directory}
+        for entry in self.on(directory, 0):
+            async with self.turns.enter(entry.handle):
+                if rival := self.take_rival(entry):
+                    self._list_again(rival, in_place_of=entry)
+                elif entry.replica is None:
+                    _distrust(entry)
+                elif entry.state is not ReplicaState.JOINING:
+                    await self.run(entry, lambda r: r.distrust(), waits=True)
+        directory.old = frozenset(e.handle for e in self.on(directory, 0) if e.is_lost)
+
     def _list_again(self, entry: ReplicaEntry, *, in_place_of: ReplicaEntry) -> None:
         spares = self.spares.get(entry.handle, [])
         if entry.directory in spares:
@@ -543,7 +513,7 @@ class Store(ReplicaIndex):
             self._give_up(in_place_of)
             self.index[entry.handle] = entry
             entry.directory.replicas += 1
-            self._uses(entry.handle)
+            self.syncs.mark_in_use(entry.handle)
 
     def _give_up(self, entry: ReplicaEntry) -> None:
         self.open_replicas.close(entry)
@@ -559,135 +529,6 @@ class Store(ReplicaIndex):
         self.damage.lost(entry.handle, entry.version)
         text = f"{self.address}: the file of replica {entry.handle:x} has vanished"
         return Failure(Code.CORRUPT, text, detail=self.address)
-
-    # -- syncing
-
-    def _uses(self, handle: int) -> None:
-        """The replica has changed, or was not at rest when it was found."""
-        if handle not in self._in_use:
-            self._in_use[handle] = self._env.clock.monotonic()
-
-    async def bring_to_rest(self) -> None:
-        """Sync each replica that has been in use for some time, and index it. Runs for ever."""
-        async with trio.open_nursery() as nursery:
-            for directory in self.directories:
-                nursery.start_soon(self._rest_replicas, directory)
-                nursery.start_soon(self._index_replicas, directory)
-
-    async def _rest_replicas(self, directory: DataDir) -> None:
-        clock = self._env.clock
-        while True:
-            handle = self._longest_in_use(directory)
-            if handle is None:
-                await clock.sleep(max(self._limits.rest_after_s, _IDLE_MIN_S))
-                continue
-            wait_s = self._in_use[handle] + self._limits.rest_after_s - clock.monotonic()
-            if wait_s > 0:
-                await clock.sleep(wait_s)
-            else:
-                await self._rest(handle)
-
-    def _longest_in_use(self, directory: DataDir) -> int | None:
-        return next((h for h in self._in_use if self.index[h].directory is directory), None)
-
-    async def _index_replicas(self, directory: DataDir) -> None:
-        while True:
-            await self._env.clock.sleep(max(self._limits.rest_after_s, _IDLE_MIN_S))
-            at_least = self._limits.index_after_replicas
-            await update_index(self._env, directory, self.turns, at_least=at_least)
-
-    async def _rest(self, handle: int) -> None:
-        del self._in_use[handle]
-        self._resting[handle] = None
-        try:
-            await self.sync(handle, clean=True)
-        except Failure as error:
-            # The next write, or the next start, puts it in use again.
-            text, extra = "%s: replica %x not synced: %s", {"chunk": f"{handle:x}"}
-            log.error(text, self._env.name, handle, error, extra=extra)
-        finally:
-            self._resting.pop(handle, None)
-        await trio.lowlevel.checkpoint()  # a fast disk's syncs do not yield, and many may follow
-
-    async def sync(self, handle: int, *, clean: bool = False) -> None:
-        """Make the replica durable: data, header, and the name of a new file.
-
-        `clean`: the replica is then at rest, unless it was written meanwhile.
-        """
-        if not clean and self._is_durable(handle):
-            return
-        entry, replica, number = await self._begin_sync(handle, clean=clean)
-        if not number and entry.directory.has_durable_name(handle):
-            self.open_replicas.unpin(entry, replica)
-            return
-        is_small = replica.syncing_blocks <= FEW_BLOCKS
-        try:
-            work = partial(changes.datasync, entry.directory, handle, replica, number)
-            took_s = await entry.directory.sync(work, is_small=is_small)
-            # The kernel reports a failure to only one sync, so check the disk's state, too.
-            entry.directory.must_be_writable()
-        finally:
-            self.open_replicas.unpin(entry, replica)
-        self.meter.syncs[entry.directory.path].observe(took_s)
-        if number:
-            await self._end_sync(entry, replica, number, clean=clean)
-
-    def _is_durable(self, handle: int) -> bool:
-        entry = self.index.get(handle)
-        if entry is None or entry.replica is None or entry.replica.dirty or self.turns.busy(handle):
-            return False
-        return entry.directory.writable and entry.directory.has_durable_name(handle)
-
-    def sync_at_once(self, entry: ReplicaEntry, *, is_alone: bool) -> bool:
-        """Like `sync`, while nobody has the turn. False if that might take long."""
-        replica, directory = entry.replica, entry.directory
-        if replica is None or replica.pins or replica.changed_blocks > FEW_BLOCKS:
-            return False
-        is_fast = directory.lane.syncs_fast(is_alone=is_alone)
-        if not (is_fast and directory.has_durable_name(entry.handle)):
-            return False
-        entry.unsynced_bytes = 0
-        took_s = self.run_inline(entry, replica, lambda r: directory.lane.sync_inline(r.sync))
-        directory.must_be_writable()
-        self.meter.syncs[directory.path].observe(took_s)
-        return True
-
-    async def _begin_sync(self, handle: int, *, clean: bool) -> tuple[ReplicaEntry, Replica, int]:
-        async with self.turns.enter(handle):
-            entry = self.find(handle)
-            entry.directory.must_be_writable()
-            entry.unsynced_bytes = 0
-            number = await self.run(entry, lambda r: r.begin_sync(clean=clean))
-            assert entry.replica is not None
-            entry.replica.pins += 1
-            return entry, entry.replica, number
-
-    async def _end_sync(
-        self, entry: ReplicaEntry, replica: Replica, number: int, *, clean: bool
-    ) -> None:
-        if not clean and not self.turns.busy(entry.handle):
-            if entry.replica is replica:
-                replica.end_sync(number)  # writes nothing, so it needs neither turn nor lane
-            return
-        async with self.turns.enter(entry.handle):
-            if entry.replica is replica:
-                await self.run(entry, lambda r: r.end_sync(number, clean=clean))
-                if clean and replica.intent:
-                    self._uses(entry.handle)
-
-    async def rest_after_sync(self, replica: Replica, number: int) -> None:
-        """End a sync that the caller has done. The replica is at rest, unless it was written."""
-        entry = self.index.get(replica.handle)
-        if entry is not None:
-            if replica.intent:
-                await self._end_sync(entry, replica, number, clean=True)
-            if entry.replica is replica and not replica.intent:
-                self._in_use.pop(entry.handle, None)
-
-    async def sync_name(self, entry: ReplicaEntry) -> None:
-        """Make the name of the replica's file durable."""
-        work = partial(entry.directory.sync_entry, entry.handle)
-        await entry.directory.run(work, waits=True)
 
     # -- opening files
 
@@ -739,7 +580,7 @@ class Store(ReplicaIndex):
             self._queue_reports([entry.handle])  # no client may ever ask for it, as for a piece
         self._keep_open(entry, replica)
         if replica.intent:
-            self._uses(entry.handle)
+            self.syncs.mark_in_use(entry.handle)
 
     def _keep_open(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.replica = replica

@@ -50,7 +50,7 @@ class StoredBodies:
                 raise Failure(Code.STALE_VERSION, f"{text}, not at {offset}")
             await store.write(entry, offset, request.payload, message.checksums)
         if message.sync:
-            await store.sync(handle, clean=True)
+            await store.syncs.sync(handle, clean=True)
         return Done()
 
     def read_unverified(self, handle: int, offset: int, length_bytes: int) -> memoryview | None:

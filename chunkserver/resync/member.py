@@ -163,7 +163,7 @@ class ResyncMember:
             raise Failure(Code.CORRUPT, text, detail=self._address)
         if entry.state is not ReplicaState.SETTLED:
             await self._store.change(entry, lambda r: r.serve(message.generation), waits=True)
-            await self._store.sync_name(entry)
+            await self._store.syncs.sync_name(entry)
 
     async def _read(self, request: Request) -> Reply:
         message: ReadFenced = request.message

@@ -101,7 +101,7 @@ class NewReplicas:
         if not directory.lane.is_fast:
             await self._end_syncs_together(directory, syncs)
         for replica, number in syncs.items():
-            await self._store.rest_after_sync(replica, number)
+            await self._store.syncs.rest_after_sync(replica, number)
 
     async def _end_syncs_together(self, directory: DataDir, syncs: dict[Replica, int]) -> None:
         """Save a trip to a thread for each replica. `rest_after_sync` sees to what is left."""

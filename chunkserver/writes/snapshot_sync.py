@@ -37,13 +37,13 @@ async def sync_frozen(store: Store, fence: Fence, request: Request) -> Frozen:
 
 async def _sync_all(store: Store, request: Request) -> list[int]:
     """Returns the replicas in use on stuck disks. A resync takes these out of their chunks."""
-    stuck = list(filter(store.is_stuck, (*store.in_use(), *store.turns.handles())))
-    frozen = (handle for handle in store.in_use() if handle < request.message.frontier)
+    stuck = list(filter(store.is_stuck, (*store.syncs.in_use(), *store.turns.handles())))
+    frozen = (handle for handle in store.syncs.in_use() if handle < request.message.frontier)
     due = [handle for handle in frozen if not store.is_stuck(handle)]
 
     async def sync(handle: int) -> None:
         with suppress(Failure):
-            await store.sync(handle, clean=True)
+            await store.syncs.sync(handle, clean=True)
         request.is_at_work()
         await trio.lowlevel.checkpoint()  # a fast disk's syncs do not yield
 

@@ -26,7 +26,7 @@ def test_many_files_take_few_messages_and_survive_a_power_cut(
         for server in s.servers:
             assert s.doors.count(CreateChunks, server) == 2
             assert s.doors.count(WriteChunk, server) == s.doors.count(SyncChunk, server) == 1
-            assert s.cluster.storing[server].store.in_use_count <= 3
+            assert s.cluster.storing[server].store.syncs.in_use_count <= 3
         assert sorted(s.stored(synced=True)) == sorted(files.values())
         expected_logs("")
         for server in s.servers:

@@ -308,7 +308,7 @@ async def servers_start_repair_and_compact_without_keys(r: Rig) -> None:
     await r.apply()
     await r.write(b"waits", content(3, 100_000), sync=True)
     # A replica that is in use when its server dies needs a resync, and that needs the key.
-    await r.until(lambda: not any(one.store.in_use() for one in r.cluster.storing.values()))
+    await r.until(lambda: not any(one.store.syncs.in_use() for one in r.cluster.storing.values()))
     r.world.isolate(NODE)
     for node in r.servers:
         r.world.crash(node, power_loss=False)

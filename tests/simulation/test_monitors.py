@@ -11,6 +11,7 @@ import trio
 
 from chunkserver.data_path import DataPath
 from chunkserver.disk.store import Store
+from chunkserver.disk.syncs import Syncs
 from dfs.runtime.current import current_env
 from master.raft import RaftNode
 from master.raft.election import Lease
@@ -60,7 +61,7 @@ async def _nothing(*_: object, **__: object) -> None: ...
 
 
 def _sync_nothing(taps: Taps) -> None:
-    taps.around(Store, "sync", _nothing)
+    taps.around(Syncs, "sync", _nothing)
 
 
 def _forward_nothing(taps: Taps) -> None:

@@ -99,7 +99,7 @@ async def overwrite(p: Packs, server: int, handle: int) -> None:
     """Give a replica other bytes, with valid checksums."""
     store, data = p.cluster.storing[f"chunkserver-{server}"].store, memoryview(b"x" * 100)
     await store.write(store.find(handle), 0, data, piece_checksums(data, 0))
-    await store.sync(handle, clean=True)
+    await store.syncs.sync(handle, clean=True)
 
 
 async def use_a_bucket(p: Packs) -> sim_bucket.SimBucket:

@@ -67,7 +67,7 @@ async def with_indexed_replicas(world: World, replicas: int) -> Store:
     store = await started(world)
     for handle in range(1, replicas + 1):
         await put(store, handle, 0, b"old")
-        await store.sync(handle, clean=True)
+        await store.syncs.sync(handle, clean=True)
     await index_all(store)
     return store
 
@@ -128,7 +128,7 @@ async def change_at_random(store: Store, chance: random.Random) -> None:
                     [new_replica(handle, version)]
                 )
                 store.add_created(directory, replica)
-        await store.sync(handle, clean=chance.random() < 0.7)
+        await store.syncs.sync(handle, clean=chance.random() < 0.7)
 
 
 async def live_until_crash(world: World, chance: random.Random) -> None:
@@ -361,9 +361,9 @@ def test_a_hung_disk_keeps_no_other_from_syncing(tmp_path):
             await put(store, handle, 0, b"data")
         world.disk(NODE).hang("/a")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(store.bring_to_rest)
+            nursery.start_soon(store.syncs.bring_to_rest)
             await world.clock.sleep(2)
-            unsynced = [store.find(handle).directory.path for handle in store.in_use()]
+            unsynced = [store.find(handle).directory.path for handle in store.syncs.in_use()]
             world.disk(NODE).go_on()
             nursery.cancel_scope.cancel()
         assert unsynced == ["/a"] * 4
@@ -472,7 +472,9 @@ def test_a_batch_is_awaited_while_slow_disks_advance(tmp_path):
             await client.sync_all()
             assert s.doors.count(WriteChunk) == len(s.servers)  # the first file
             assert s.clock.monotonic() - began > client.shared.limits.data_timeout_s
-            assert all(server.store.in_use_count <= 3 for server in s.cluster.storing.values())
+            assert all(
+                server.store.syncs.in_use_count <= 3 for server in s.cluster.storing.values()
+            )
             await check(s, files)
 
     play(tmp_path, scene)

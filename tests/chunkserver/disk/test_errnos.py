@@ -48,7 +48,7 @@ def simulated(scenario: Callable[..., Awaitable[object]], *arguments: object) ->
     async def main() -> object:
         await node.restart()
         await put(node.store, 1, 0, b"old")
-        await node.store.sync(1, clean=True)
+        await node.store.syncs.sync(1, clean=True)
         return await scenario(node, *arguments)
 
     return node.world.run(main)
@@ -84,9 +84,9 @@ async def write_fails(node: Node, code: int) -> None:
 async def sync_fails(node: Node, code: int) -> None:
     await put(node.store, 1, 0, b"new")
     node.media.fail(REPLICA, code, "sync")
-    await failure_of(node.store.sync(1))
+    await failure_of(node.store.syncs.sync(1))
     node.media.repair()
-    await failure_of(node.store.sync(1))
+    await failure_of(node.store.syncs.sync(1))
     assert not node.works, code
 
 
@@ -119,7 +119,7 @@ async def live_with_one_error(node: Node, nth: int, code: int) -> bool:
                     store.find(handle)  # only a new chunk's replica may be created
                 offset = len(synced.get(handle, b""))
                 await put(store, handle, offset, b"more")
-                await store.sync(handle, clean=True)
+                await store.syncs.sync(handle, clean=True)
                 synced[handle] = synced.get(handle, b"") + b"more"
                 assert await get(store, handle, 0, offset + 4) == synced[handle]
     has_failed = not node.media.will_fail_once
@@ -234,6 +234,6 @@ def test_a_replica_that_fails_to_close_with_unsynced_data_is_never_called_synced
         node.media.repair()
         assert store.find(handle).replica is None
         assert "closing a changed file failed" in store.directories[0].report().problem
-        assert (await failure_of(store.sync(handle))).errno == errno.EROFS
+        assert (await failure_of(store.syncs.sync(handle))).errno == errno.EROFS
 
     simulated(scenario)

@@ -51,7 +51,7 @@ class Node:
         """A replica at rest on the old disk."""
         self.store.directories[1].emptying = Emptying.BESIDE
         await put(self.store, handle, 0, content)
-        await self.store.sync(handle, clean=True)
+        await self.store.syncs.sync(handle, clean=True)
         async with self.store.turns.enter(handle):
             await self.store.run(self.store.find(handle), lambda r: r.write_header(durable=True))
         self.store.directories[1].emptying = Emptying.UNTOLD
@@ -200,7 +200,7 @@ class Writer:
         while True:
             await self._node.world.clock.sleep(self._chance.uniform(0, 0.01))
             if self._chance.random() < 0.2:
-                await self._node.store.sync(HANDLE)
+                await self._node.store.syncs.sync(HANDLE)
                 self.unsynced.clear()
             else:
                 await self._write(self._chance.randrange(6))

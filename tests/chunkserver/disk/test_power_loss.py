@@ -50,7 +50,7 @@ class History:
 
     async def sync(self, store: Store) -> None:
         if store.has(HANDLE):
-            await store.sync(HANDLE, clean=self.chance.random() < 0.5)
+            await store.syncs.sync(HANDLE, clean=self.chance.random() < 0.5)
             self.synced, self.touched = bytes(self.model), bytearray(len(self.touched))
 
     async def cut(self, store: Store) -> None:
@@ -171,7 +171,7 @@ def test_what_a_power_loss_left_in_doubt_stays_so_when_the_file_is_closed() -> N
         store = store_on(world.env("node"), "/data", max_open_replicas=2)
         await store.start()
         await put(store, HANDLE, 0, bytes(BLOCK_BYTES))
-        await store.sync(HANDLE)
+        await store.syncs.sync(HANDLE)
         await put(store, HANDLE, 0, b"n" * BLOCK_BYTES)  # acknowledged and not synced
         world.crash("node")
         store = store_on(world.env("node"), "/data", max_open_replicas=2)

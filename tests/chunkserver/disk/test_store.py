@@ -246,7 +246,7 @@ def test_a_damaged_block_is_quarantined_before_it_is_repaired(
         store = store_on(RealEnv("one"), tmp_path)
         await store.start()
         await put(store, 5, 0, data)
-        await store.sync(5, clean=True)
+        await store.syncs.sync(5, clean=True)
         path = tmp_path / "replicas" / "0" / f"{5:016x}"
         with path.open("r+b") as file:
             os.pwrite(file.fileno(), b"rot", DATA_OFFSET)

@@ -57,11 +57,11 @@ def test_failed_sync_makes_the_disk_read_only(code: int, expected_logs: Expected
         await put(store, 1, 0, b"data")
         world.disk("node").fail("/a/replicas", code, "sync")
         with pytest.raises(Failure) as caught:
-            await store.sync(1)
+            await store.syncs.sync(1)
         assert (caught.value.code, caught.value.errno) == (Code.DISK, errno.EIO)
         world.disk("node").repair()
         with pytest.raises(Failure) as caught:  # what the page cache has lost nobody knows
-            await store.sync(1)
+            await store.syncs.sync(1)
         assert caught.value.errno == errno.EROFS
         assert await get(store, 1, 0, 9) == b"data"
 
@@ -76,9 +76,9 @@ def test_synced_data_survives_power_loss_with_its_name() -> None:
             store = store_on(world.env("node"), "/a")
             await store.start()
             await put(store, 1, 0, b"d" * 200_000)
-            await store.sync(1)
+            await store.syncs.sync(1)
             await put(store, 2, 0, b"e" * 100)  # a second name in the same directory
-            await store.sync(2)
+            await store.syncs.sync(2)
             world.crash("node")
             again = store_on(world.env("node"), "/a")
             await again.start()
@@ -114,10 +114,10 @@ def test_written_data_is_synced_in_the_background() -> None:
         store = store_on(env, "/a", rest_after_s=30)
         await store.start()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(store.bring_to_rest)
+            nursery.start_soon(store.syncs.bring_to_rest)
             await put(store, 1, 0, b"data")
             await world.clock.sleep(32)
-            assert not store.in_use_count
+            assert not store.syncs.in_use_count
             replica = store.find(1).replica
             assert replica is not None
             assert not replica.dirty
@@ -136,7 +136,7 @@ def test_writes_go_on_during_a_sync() -> None:
         await store.start()
         await put(store, 1, 0, b"a" * 100)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(store.sync, 1)
+            nursery.start_soon(store.syncs.sync, 1)
             await world.clock.sleep(1)
             with env.clock.fail_after(1):
                 await put(store, 1, 50, b"b" * BLOCK_BYTES)
@@ -144,7 +144,7 @@ def test_writes_go_on_during_a_sync() -> None:
         replica = store.find(1).replica
         assert replica is not None
         assert replica.dirty  # what came in between is not covered
-        await store.sync(1)
+        await store.syncs.sync(1)
         assert not replica.dirty
 
     world.run(main)

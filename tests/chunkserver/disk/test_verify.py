@@ -291,7 +291,7 @@ def test_verifying_reads_the_disk_and_not_the_memory(tmp_path: Path) -> None:
         store = store_on(RealEnv("one"), tmp_path / "data")
         await store.start()
         await put(store, HANDLE, 0, os.urandom(size))
-        await store.sync(HANDLE, clean=True)
+        await store.syncs.sync(HANDLE, clean=True)
         entry, before = store.find(HANDLE), read_from_disks()
         for first in range(0, size // BLOCK_BYTES, at_a_time):
             await store.verify_blocks(entry, block_bits(first, first + at_a_time))

@@ -125,7 +125,7 @@ def test_a_wrong_piece_or_copy_with_valid_checksums_is_made_anew(
         for server, handle in zip(p.servers(pack)[:2], pack.body.handles * 2, strict=False):
             store = p.cluster.storing[f"chunkserver-{server}"].store
             await store.write(store.find(handle), 0, b"wrong", piece_checksums(b"wrong", 0))
-            await store.sync(handle, clean=True)
+            await store.syncs.sync(handle, clean=True)
             if pack.body.m:
                 break
         assert await found(p) == []

@@ -26,6 +26,7 @@ ERRORS = (
     "chunkserver.packs.access",
     "chunkserver.scrub.walk",
     "chunkserver.disk.store",
+    "chunkserver.disk.syncs",
     "dfs.client.chunks.fetching",
     "dfs.client.chunks.reader",
     "dfs.client.files",

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from chunkserver.data_path import DataPath
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.entries import ReplicaEntry
-from chunkserver.disk.store import Store
+from chunkserver.disk.syncs import Syncs
 from chunkserver.resync import source as settling
 from chunkserver.resync.member import ResyncMember
 from chunkserver.writes import chain
@@ -28,7 +28,7 @@ async def _nothing(*_: Any, **__: Any) -> None: ...
 @mutant("blocks", "chunks.ack", seeds=1, seconds=10.0)
 def sync_nothing(taps: Taps) -> None:
     """A chunkserver says that it has synced, and has not."""
-    taps.replace(Store, "sync", _nothing)
+    taps.replace(Syncs, "sync", _nothing)
 
 
 @mutant("blocks", "chunks.ack", seeds=2)

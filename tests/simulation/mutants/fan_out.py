@@ -3,7 +3,7 @@
 from typing import Any
 
 from chunkserver.data_path import DataPath
-from chunkserver.disk.store import Store
+from chunkserver.disk.syncs import Syncs
 from dfs.client.chunks import fan_out
 from dfs.client.chunks.fan_out import FanOut
 from dfs.client.file.write_back import WriteBack
@@ -22,7 +22,7 @@ async def _done(*_: Any) -> bool:
 @mutant("blocks", "chunks.ack", seconds=10.0)
 def skip_the_sync_without_a_task(taps: Taps) -> None:
     """A replica that answers without a task has not synced."""
-    taps.replace(Store, "sync_at_once", lambda self, entry, is_alone: True)
+    taps.replace(Syncs, "sync_at_once", lambda self, entry, is_alone: True)
 
 
 @mutant("blocks", "chunks.chain", knobs={"sync": False})

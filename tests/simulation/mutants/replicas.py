@@ -11,7 +11,7 @@ from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.chunk_queues import ChunkQueues, Turn
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.quarantine import Quarantine
-from chunkserver.disk.store import Store
+from chunkserver.disk.syncs import Syncs
 from dfs.client.chunks import batched_reads, fetching
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.metadata import ChunkLocation
@@ -110,12 +110,12 @@ def believe_after_a_stop(taps: Taps) -> None:
 def announce_nothing(taps: Taps) -> None:
     """The header does not say which blocks are about to change (replicas soon come to rest)."""
 
-    def init(original: Callable[..., None], self: Store, *arguments: Any) -> None:
+    def init(original: Callable[..., None], self: Syncs, *arguments: Any) -> None:
         original(self, *arguments)
         self._limits = replace(self._limits, rest_after_s=1.0)
 
     taps.replace(Headers, "announce", lambda self, needed, *, appends: None)
-    taps.around(Store, "__init__", init)
+    taps.around(Syncs, "__init__", init)
 
 
 @directed("a_block_that_is_damaged_everywhere_is_an_error")

@@ -9,7 +9,7 @@ from chunkserver.disk.group_commit import GroupCommit
 from chunkserver.disk.header_index import HeaderIndex
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.incoming import IncomingReplicas
-from chunkserver.disk.store import Store
+from chunkserver.disk.syncs import Syncs
 from dfs.client.chunks.write_batches import WriteBatches
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
@@ -76,7 +76,7 @@ def start_waits_for_hung_disk(taps: Taps) -> None:
 @directed("a_hung_disk_keeps_no_other_from_syncing")
 def rest_across_disks(taps: Taps) -> None:
     """Each disk's task also syncs the replicas of others."""
-    taps.edit(Store._longest_in_use, "self.index[h].directory is directory", "True")
+    taps.edit(Syncs._longest_in_use, "index[h].directory is directory", "True")
 
 
 @directed("disks_take_turns_by_their_free_space_up_to_a_cap")
