@@ -24,7 +24,7 @@ from fuse.resuming.takeover import replay, save_aside
 
 log = logging.getLogger(__name__)
 
-STARTS_WITHIN_S, PAUSE_S = 5.0, 3.0  # until a process has the lock; after one has failed
+STARTS_WITHIN_S, PAUSE_S = 60.0, 3.0  # until a process has the lock; after one has failed
 # Not `-m`: without `dfs`, the name `fuse` may lead to fusepy.
 RUN_MOUNT = "import dfs, runpy; runpy.run_module('fuse.resuming.process', run_name='__main__')"
 
@@ -33,6 +33,17 @@ RUN_MOUNT = "import dfs, runpy; runpy.run_module('fuse.resuming.process', run_na
 class _Child:
     process: subprocess.Popen[bytes]
     begun_s: float
+    is_starting: bool = True  # nobody has been seen with the lock since then
+
+    def pause_s(self) -> float:
+        """How long after its beginning another process may be started, if the lock is free.
+
+        A killed process gives up the lock before it ends. But one that is slow to start must be
+        awaited: further ones would slow it down more.
+        """
+        if (code := self.process.poll()) is None:
+            return STARTS_WITHIN_S if self.is_starting else 0.0
+        return PAUSE_S if code > 0 else 0.0
 
 
 class Supervisor:
@@ -57,14 +68,13 @@ class Supervisor:
 
     def _serve(self, name: str, device: int) -> None:
         directory, last = self._devices.mounts / name, self._children.get(name)
-        if last is not None:
-            code = last.process.poll()
-            pause_s = STARTS_WITHIN_S if code is None else PAUSE_S * (code > 0)
-            if time.monotonic() < last.begun_s + pause_s:
-                return
         if (lock := try_lock(directory)) is None:
+            if last is not None:
+                last.is_starting = False
             return
         os.close(lock)
+        if last is not None and time.monotonic() < last.begun_s + last.pause_s():
+            return
         if last is not None and last.process.returncode != 0:
             text = "mount %s: its process has ended (%s): another one takes over"
             log.warning(text, name, last.process.returncode)
