@@ -444,7 +444,7 @@ class ChangingFile(KnownFile):
         if operation.size_bytes is None:
             return await self._set_attributes(operation)
         empties = not (operation.size_bytes or operation.grow_only)
-        with self.writes.space.removal() if empties else nullcontext():
+        with self.writes.removal() if empties else nullcontext():
             # Not during a move to chunks, nor between an append's look at the end and its data.
             async with self.appending, self.writing_small:
                 return await self._set_attributes(operation)

@@ -27,7 +27,6 @@ class FileSpace:
     __slots__ = (
         "_dirty",
         "_dropped_for",
-        "_on_lost",
         "_removals",
         "_shared",
         "_waiters",
@@ -38,10 +37,8 @@ class FileSpace:
         "undecided",
     )
 
-    def __init__(
-        self, shared: Shared, dirty: DirtyBuffer, on_lost: Callable[[Failure], None]
-    ) -> None:
-        self._shared, self._dirty, self._on_lost = shared, dirty, on_lost
+    def __init__(self, shared: Shared, dirty: DirtyBuffer) -> None:
+        self._shared, self._dirty = shared, dirty
         self._dropped_for: Failure | None = None  # the refusal of data that a removal has dropped
         self._removals = 0  # calls in progress that remove or empty the file
         self._waiters: dict[trio.CancelScope, Failure | None] = {}  # see `until_refused`
@@ -93,12 +90,12 @@ class FileSpace:
             raise copy_of(refusal)
 
     @contextmanager
-    def removal(self) -> Iterator[None]:
+    def removal(self, on_lost: Callable[[Failure], None]) -> Iterator[None]:
         """The body removes or empties the file, and may have to wait for its data.
 
         So data that lacks space is dropped, even if it is refused only meanwhile. A call that
-        fails without waiting drops nothing. One that fails later has lost that data, which is
-        reported like any write error.
+        fails without waiting drops nothing. One that fails later has lost that data, and
+        calls `on_lost`.
         """
         self._removals += 1
         try:
@@ -109,7 +106,7 @@ class FileSpace:
             self._removals -= 1
             if self._dropped_for is not None and not self._removals:
                 refusal, self._dropped_for = self._dropped_for, None
-                self._on_lost(refusal)
+                on_lost(refusal)
 
     def _drop_if_unwanted(self) -> None:
         if self._removals and self.stuck:

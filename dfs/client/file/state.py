@@ -328,7 +328,7 @@ class FileState(ChangingFile):
     def removal(self) -> AbstractContextManager[None]:
         """The body takes the file's last name. See `FileSpace.removal`."""
         has_writers = any(handle.writes for handle in self.open_handles)
-        return nullcontext() if has_writers else self.writes.space.removal()
+        return nullcontext() if has_writers else self.writes.removal()
 
     def send_all(self) -> None:
         self.writes.send_all()

@@ -18,7 +18,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import cached_property, partial
 
 import trio
@@ -74,7 +74,7 @@ class WriteBack:
         self._unsynced, self._errors = history.unsynced, history.errors
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
-        self.space = FileSpace(shared, self._dirty, self._failed)
+        self.space = FileSpace(shared, self._dirty)
         self._uncommitted = Uncommitted(self.space.oldest_open)
         self._journaled: deque[Write] = deque()  # those that no commit covers yet
         self.committing = Lock()  # by a commit, or by what must not run beside one
@@ -273,6 +273,10 @@ class WriteBack:
         """Give back the quota reservation, once no data is in flight."""
         if self.is_clean and not (self._pausing.locked() or self.expected or self._is_left):
             self._shared.quotas.release(self.inode)
+
+    def removal(self) -> AbstractContextManager[None]:
+        """See `FileSpace.removal`. What it loses is reported like any write error."""
+        return self.space.removal(self._failed)
 
     def leave(self) -> None:
         """The file is closed. Opening it again makes another `WriteBack`, which reserves quota."""
