@@ -16,7 +16,7 @@ def test_both_can_be_imported(tmp_path: Path, module_comes_first: bool) -> None:
     program = f"""
 import sys; sys.path[:0] = {path!r}
 {"import dfs" if module_comes_first else ""}
-from fuse import mountpoints; print(mountpoints.FILE_SYSTEM_TYPE)
+from fuse.lifecycle import mountpoints; print(mountpoints.FILE_SYSTEM_TYPE)
 from fuse import FUSE, Operations; print(FUSE.__name__)
 """
     printed = subprocess.check_output([sys.executable, "-c", program], text=True)

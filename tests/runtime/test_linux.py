@@ -180,7 +180,8 @@ def test_whoever_needs_such_a_call_imports_the_runtime() -> None:
 
 def test_unmounting_watches_a_process_without_these_calls() -> None:
     program = (
-        "import os; vars(os).pop('pidfd_open', None); from fuse import unmounting, processes; "
+        "import os; vars(os).pop('pidfd_open', None); from fuse import unmounting; "
+        "from fuse.callers import processes; "
         "assert processes.watch(processes.own_identity().as_dict())"
     )
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
