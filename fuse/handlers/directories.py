@@ -12,6 +12,7 @@ them as current at the time of its request. Attributes that were fetched earlier
 with an old size, and the kernel would truncate its pages.
 """
 
+import errno
 from collections.abc import Sequence
 
 import pyfuse3
@@ -19,7 +20,9 @@ import pyfuse3
 from dfs.messages.common import Credentials
 from dfs.messages.metadata import DirectoryEntry
 from fuse.backend import Backend
+from fuse.calls import inode_of_request
 from fuse.coherence.kernel_cache import KernelCache
+from fuse.errors import refusal
 from fuse.handlers.entries import entry_of
 from fuse.handlers.removals import Removals
 
@@ -93,3 +96,32 @@ class Directory:
                     self._kernel_cache.forgotten([(entry.attributes.inode, 1)])
                 return taken
         return len(entries)
+
+
+class Directories:
+    """The open directories of one mount, by the handle numbers that the kernel uses."""
+
+    def __init__(self, backend: Backend, kernel_cache: KernelCache) -> None:
+        self._backend, self._kernel_cache = backend, kernel_cache
+        self._open: dict[int, Directory] = {}
+        self._next, self._is_continued = 1, False
+
+    def continue_from(self, number: int) -> None:
+        """Lower numbers are those of an earlier process. Its directories are opened again."""
+        self._next, self._is_continued = number, True
+
+    def add(self, directory: Directory) -> int:
+        number = self._next
+        self._next += 1
+        self._open[number] = directory
+        return number
+
+    def get(self, number: int) -> Directory:
+        if number not in self._open:
+            if not self._is_continued:
+                raise refusal(errno.EBADF)
+            self._open[number] = Directory(self._backend, self._kernel_cache, inode_of_request())
+        return self._open[number]
+
+    def close(self, number: int) -> None:
+        self._open.pop(number, None)

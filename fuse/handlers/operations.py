@@ -15,7 +15,6 @@ for it by number. The kernel then looks the path up again.
 
 import errno
 import logging
-import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -29,7 +28,6 @@ from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 from dfs.client import Client
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
-from dfs.files.encrypted import RECORD
 from dfs.files.s3_rules import S3Rules
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
@@ -47,11 +45,10 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.rules.namespace import acls, read_only
-from dfs.rules.namespace.flags import check_open
-from dfs.rules.namespace.permissions import EXECUTE, READ, may
+from dfs.rules.namespace.permissions import EXECUTE, READ
 from dfs.rules.namespace.snapshot_inodes import HISTORY
 from dfs.runtime import Buffer
-from fuse.backend import Backend, BackendFile, abandon
+from fuse.backend import Backend
 from fuse.callers import caller_credentials
 from fuse.callers.killed_callers import Waiting, killable
 from fuse.callers.set_id_credentials import SetIdCredentials
@@ -73,13 +70,13 @@ from fuse.coherence.sizes import Change
 from fuse.errors import handler, must_fit, raise_stale, refusal
 from fuse.handlers.changes import Changes
 from fuse.handlers.ciphertext import CiphertextCopies
-from fuse.handlers.creation import create_or_none
 from fuse.handlers.decrypting_mounts import before_umask
-from fuse.handlers.directories import Directory
-from fuse.handlers.entries import changes_of, entry_of, statvfs_of, statx_of
+from fuse.handlers.directories import Directories, Directory
+from fuse.handlers.entries import changes_of, statvfs_of, statx_of
 from fuse.handlers.flags import MountFlags
 from fuse.handlers.handles import Handle, Handles
 from fuse.handlers.locks import MountLocks
+from fuse.handlers.opening import Opener
 from fuse.handlers.own_keys import OwnKeys
 from fuse.handlers.past import Past, original
 from fuse.handlers.refused_attributes import as_the_kernel_checked
@@ -95,8 +92,6 @@ log = logging.getLogger(__name__)
 
 Ctx = pyfuse3.RequestContext
 STACKTRACE_NAME = b"fuse_stacktrace"
-NAMELESS = b"/"  # the name in the kernel's request for open(O_TMPFILE): see `fuse/_calls.c`
-CREATE_ATTEMPTS = 8  # a name may appear and vanish between two requests, but not for ever
 
 
 class Operations(pyfuse3.Operations):
@@ -119,6 +114,7 @@ class Operations(pyfuse3.Operations):
         sync_all: Callable[[], Awaitable[None]] | None = None,
         snapshots: bytes = b"",
         root: int = pyfuse3.ROOT_INODE,
+        make_opener: Callable[..., Opener] = Opener,
     ) -> None:
         super().__init__()
         self._snapshots = snapshots
@@ -134,22 +130,22 @@ class Operations(pyfuse3.Operations):
         self.waiting = Waiting()
         self.locks = MountLocks(backend, self.handles, self._files, self.waiting)
         self._credentials = SetIdCredentials(backend)
-        self._copies = CiphertextCopies(backend)
-        guards = self._credentials, self._copies
+        guards = self._credentials, CiphertextCopies(backend)
         self.space = MountSpace(backend, self.handles, kernel_cache, *guards, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
-        self.directories: dict[int, Directory] = {}
+        self.directories = Directories(backend, kernel_cache)
         self._removals = Removals(backend.now_ns)
         self._own_keys = OwnKeys(backend)
         self._s3 = S3Rules(backend, root, for_backups=True), S3Rules(backend, root)  # by uid != 0
         self._name_races = NameRaces(backend, kernel_cache)
         self._changes = Changes(backend, self._s3, self._own_keys, self._name_races, self._perform)
         self._past = Past(cast("Client", backend))  # no other backend has snapshots
-        self._next_directory = 1
+        self.opener = make_opener(
+            backend, self.handles, kernel_cache, self.xattrs, *guards, self._s3, self._own_keys
+        )
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
         kernel_cache.restarts.request = self.waiting.current
-        self.nameless: set[int] = set()  # inodes made by open(O_TMPFILE) that may still get a name
         self.writes = Writes(self.pages, self._sizes, self.xattrs, *guards, self.waiting, sync=sync)
 
     def _last_writer_left(self, inode: int) -> None:
@@ -225,8 +221,8 @@ class Operations(pyfuse3.Operations):
     async def forget(self, inode_list: Sequence[tuple[InodeT, int]]) -> None:
         """The kernel has forgotten inodes, so the mount drops what it remembers of them."""
         self.kernel_cache.forgotten(inode_list)
-        if self.nameless:
-            self.nameless.difference_update(inode for inode, _ in inode_list)
+        if self.opener.nameless:
+            self.opener.nameless.difference_update(inode for inode, _ in inode_list)
 
     @handler
     @killable
@@ -266,9 +262,9 @@ class Operations(pyfuse3.Operations):
         self, inode: InodeT, new_parent_inode: InodeT, new_name: FileNameT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         must_fit(new_name)
-        caller, first = caller_credentials.caller_of(ctx), inode in self.nameless
+        caller, first = caller_credentials.caller_of(ctx), inode in self.opener.nameless
         made = await self._make(MakeLink(inode, new_parent_inode, new_name, caller, first), ctx)
-        self.nameless.discard(inode)
+        self.opener.nameless.discard(inode)
         self._files.note_size_set(inode, ctx.pid)
         made.attr_timeout = 0  # see `fuse.coherence.kernel_cache`
         return made
@@ -491,45 +487,20 @@ class Operations(pyfuse3.Operations):
         if not ctx.umask:
             permissions = await before_umask(self.backend, parent_inode, name, permissions)
         operation = Create(parent_inode, name, permissions, True, caller, ctx.umask)
-        await self._s3[ctx.uid != 0].check(operation)
-        if name == NAMELESS:
-            return await self._create_nameless(
-                replace(operation, name=b"", nameless=True), flags, ctx
-            )
-        for _ in range(CREATE_ATTEMPTS):
-            file = await self._create_or_none(operation, flags, ctx)
-            if file is not None:
-                try:
-                    made = await self._own_keys.created(operation, file.attributes, ctx.pid)
-                except BaseException:
-                    await abandon(file)
-                    raise
-                info = self._opened(file, flags, creator=ctx.pid)
-                if self.handles.is_written(file.inode):
-                    self.xattrs.has_no_capability(file.inode)
-                return info, self.kernel_cache.entry(parent_inode, name, made)
-            found = await self._open_found(operation, flags, ctx)
-            if found is not None:
-                return found
-        raise refusal(errno.ESTALE)
+        return await self.opener.create(operation, flags, ctx)
 
     @handler
     @killable
     async def open(self, inode: InodeT, flags: FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
         if self._files.notices.is_own(ctx.pid):
             return pyfuse3.FileInfo(fh=FileHandleT(OWN_HANDLE), keep_cache=True)
-        try:
-            if inode >= HISTORY:
-                want = EXECUTE if flags & caller_credentials.FOR_EXECUTION else READ
+        if inode >= HISTORY:
+            want = EXECUTE if flags & caller_credentials.FOR_EXECUTION else READ
+            try:
                 await self._past.must_permit(inode, ctx, want)
-            file = await self._open(inode, flags, ctx)
-        except Failure as failure:
-            raise_stale(failure)
-        info = self._opened(file, flags)
-        self._files.of(self.handles.get(info.fh)).calls.user = ctx.pid
-        if not flags & os.O_TRUNC:
-            await self._sizes.opened(file)
-        return info
+            except Failure as failure:
+                raise_stale(failure)
+        return await self.opener.open(inode, flags, ctx)
 
     @handler
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
@@ -595,20 +566,17 @@ class Operations(pyfuse3.Operations):
     async def opendir(self, inode: InodeT, ctx: Ctx) -> FileHandleT:
         if inode >= HISTORY:
             await self._past.must_permit(inode, ctx, READ)
-        number = self._next_directory
-        self._next_directory += 1
         opened = Directory(self.backend, self.kernel_cache, inode, self._removals, ctx.pid)
-        self.directories[number] = opened
         if inode >= HISTORY:
             opened.fetch = self._past.read_directory
         if self.root.checks and inode == self.root.inode:
             opened.opener = caller_credentials.full_caller_of(ctx)
-        return FileHandleT(number)
+        return FileHandleT(self.directories.add(opened))
 
     @handler
     @killable
     async def readdir(self, fh: FileHandleT, start_id: int, token: pyfuse3.ReaddirToken) -> None:
-        directory = self._directory(fh)
+        directory = self.directories.get(fh)
         if directory.opener is not None:
             await self.root.must_permit(directory.opener, READ)
             directory.opener = None
@@ -617,12 +585,12 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def releasedir(self, fh: FileHandleT) -> None:
-        self.directories.pop(fh, None)
+        self.directories.close(fh)
 
     @handler
     @killable
     async def fsyncdir(self, fh: FileHandleT, datasync: bool) -> None:
-        await self.backend.commit(self._directory(fh).inode)
+        await self.backend.commit(self.directories.get(fh).inode)
 
     def stacktrace(self) -> None:
         """Log the stack of every task.
@@ -718,79 +686,3 @@ class Operations(pyfuse3.Operations):
             if again == operation:
                 raise
         return await self.backend.set_attributes(again)
-
-    async def _create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
-        return await create_or_none(self.backend, operation, flags, ctx)
-
-    async def _create_nameless(
-        self, operation: Create, flags: int, ctx: Ctx
-    ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
-        """Create a file without a name: open(O_TMPFILE).
-
-        The kernel remembers whether it may get a name later (O_EXCL).
-        """
-        file = await self._create_or_none(operation, flags | os.O_EXCL, ctx)
-        assert file is not None  # a file without a name cannot exist already
-        self.nameless.add(file.inode)
-        self.kernel_cache.known(file.inode)
-        return self._opened(file, flags), self.kernel_cache.attributes(file.attributes)
-
-    async def _open_found(
-        self, operation: Create, flags: int, ctx: Ctx
-    ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes] | None:
-        """Open a file that another mount has created since the look-up. None if it is gone again.
-
-        The kernel has not seen this file, and so has not checked its mode. ESTALE makes the kernel
-        look the name up again and open it in the ordinary way. This is the answer if the caller may
-        not open the file, or if it is not a regular file.
-        """
-        try:
-            found = await self.backend.lookup(operation.parent, operation.name)
-            want = caller_credentials.wanted_by(flags)
-            if not stat.S_ISREG(found.mode) or not may(
-                found, caller_credentials.full_caller_of(ctx), want
-            ):
-                raise refusal(errno.ESTALE)
-            file = await self._open(found.inode, flags, ctx)
-        except Failure as failure:
-            if failure.code is Code.ERRNO and failure.errno == errno.ENOENT:
-                return None
-            raise
-        self.kernel_cache.known(file.inode)
-        return self._opened(file, flags, creator=ctx.pid), entry_of(file.attributes)
-
-    async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
-        write = flags & os.O_ACCMODE != os.O_RDONLY
-        caller = caller_credentials.caller_of(ctx)
-        changer = self._credentials.whole(inode, caller, ctx.pid) if flags & os.O_TRUNC else None
-        file = await self._sizes.open(inode, caller, write=write)
-        truncates, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
-        try:
-            check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
-            await self._s3[ctx.uid != 0].check_opening(file, writes=write or truncates)
-            if not ctx.uid and self.backend.known_xattr(inode, RECORD) != b"":
-                await self._copies.opened(file, ctx.pid)
-            if truncates:
-                await self._files.settle(inode)
-                change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
-                await self.backend.set_attributes(change)
-        except BaseException:
-            await abandon(file)
-            raise
-        return file
-
-    def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> pyfuse3.FileInfo:
-        number = self.handles.add(file, flags)
-        handle = self.handles.get(number)
-        cached = self._files.open(handle, creator=creator)
-        return pyfuse3.FileInfo(
-            fh=FileHandleT(number),
-            direct_io=handle.is_direct,
-            keep_cache=not (cached.has_old_pages or flags & os.O_TRUNC),
-        )
-
-    def _directory(self, number: int) -> Directory:
-        directory = self.directories.get(number)
-        if directory is None:
-            raise refusal(errno.EBADF)
-        return directory

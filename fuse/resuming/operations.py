@@ -22,6 +22,7 @@ import time
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from types import CoroutineType
 from typing import Any, NamedTuple, NoReturn
 
@@ -50,9 +51,9 @@ from fuse.callers.killed_callers import Waiting
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
 from fuse.coherence.files import CachedFiles
 from fuse.errors import handler, refusal
-from fuse.handlers.directories import Directory
 from fuse.handlers.handles import Handles
 from fuse.handlers.locks import Holder, MountLocks
+from fuse.handlers.opening import Opener
 from fuse.handlers.operations import Ctx, Operations
 from fuse.resuming.journal import DONE, VALID, Journal, JournaledFile
 from fuse.resuming.state import Facts, Key
@@ -103,20 +104,95 @@ class _RecordedLocks(MountLocks):
         self._facts.put(("locks", inode), (held, self.handles_of(inode, holders)) if held else None)
 
 
+class _BegunChanges:
+    """The changes of names that are in progress, and those that the last process left so."""
+
+    def __init__(self, client: Client, journal: Journal, facts: Facts) -> None:
+        self._client, self._journal, self._facts = client, journal, facts
+        self._valid_ns = facts.get(int, *VALID) or 0
+        self._inherited = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
+        self._answered = list[Key]()
+
+    @contextmanager
+    def in_progress(self, operation: OfName) -> Iterator[None]:
+        """In a directory that this client owns, nobody else can have made the same change.
+
+        The fact stays until the next change, since the answer is still to be sent.
+        """
+        while self._answered:
+            self._facts.put(("begun", *self._answered.pop()), None)
+        key, inode = _key(operation), self._client.known_name(operation.parent, operation.name)
+        is_possible = inode is not None and (inode == 0) == isinstance(operation, Making)
+        if is_possible and self._client.shared.leases.is_ours(operation.parent):
+            self._journal.note_validity()
+            self._facts.put(("begun", *key), inode)
+        try:
+            yield
+        except BaseException:
+            self._facts.put(("begun", *key), None)
+            raise
+        self._answered.append(key)
+
+    async def done_before(self, operation: OfName) -> Answer | None:
+        """Return the answer of a change that the last process has made, but not answered."""
+        inode = self._inherited.pop(_key(operation), None) if self._inherited else None
+        if inode is None:
+            return None
+        found = None
+        with ignoring(errno.ENOENT):
+            if isinstance(operation, Rename):
+                found = await self._client.lookup(operation.new_parent, operation.new_name)
+            else:
+                found = await self._client.lookup(operation.parent, operation.name)
+        if isinstance(operation, Rename):
+            return Done() if found and found.inode == inode else None
+        if isinstance(operation, MakeLink):
+            return found if found and found.inode == operation.inode else None
+        if isinstance(operation, Making):
+            return found if found and found.btime_ns < self._valid_ns else None
+        return None if found else Done()
+
+
+class _RecordedOpener(Opener):
+    def __init__(
+        self, journal: Journal, facts: Facts, begun: _BegunChanges, client: Client, *others: Any
+    ) -> None:
+        super().__init__(client, *others)
+        self._client, self._journal, self._facts, self._begun = client, journal, facts, begun
+
+    async def create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
+        with self._begun.in_progress(operation):
+            if isinstance(made := await self._begun.done_before(operation), Attributes):
+                return await self._client.open_file(made.inode, ROOT, write=True)
+            return await super().create_or_none(operation, flags, ctx)
+
+    async def open_checked(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
+        if flags & os.O_TRUNC and self._journal.has(inode):
+            await self._journal.settle((inode,))
+        return await super().open_checked(inode, flags, ctx)
+
+    def add_handle(self, file: BackendFile, flags: int, creator: int = 0) -> FileInfo:
+        assert isinstance(file, OpenFile)
+        self._journal.note_validity()  # which forgets the handles that have failed
+        info = super().add_handle(JournaledFile(file, self._journal), flags, creator)
+        self._facts.put(("opener", info.fh), file.caller.uid or None)
+        self._facts.put(("handle", info.fh), (file.inode, flags))
+        return info
+
+
 class ResumableOperations(Operations):
     """Handlers that survive a restart. The client must commit name changes synchronously."""
 
     def __init__(
         self, journal: Journal, facts: Facts, client: Client, *arguments: Any, **how: Any
     ) -> None:
-        super().__init__(client, *arguments, **how)
+        self._begun = _BegunChanges(client, journal, facts)
+        make_opener = partial(_RecordedOpener, journal, facts, self._begun)
+        super().__init__(client, *arguments, make_opener=make_opener, **how)
         self._client, self._journal, self._facts = client, journal, facts
         self.locks = _RecordedLocks(client, self.handles, self.pages.files, self.waiting, facts)
         self.handles.continue_from(time.monotonic_ns())
-        self._next_directory = time.monotonic_ns()
-        self._valid_ns = facts.get(int, *VALID) or 0
-        self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
-        self._answered = list[Key]()
+        self.directories.continue_from(time.monotonic_ns())
         journal.on_next_session = self._forget_failed_handles
         self.pages.files.on_kept = lambda inode, is_kept: facts.put(
             ("kept", inode), is_kept or None
@@ -135,7 +211,7 @@ class ResumableOperations(Operations):
         self.pages.files.inherit(self.handles.get(number))
         self.kernel_cache.known(file.inode)
         if flags & os.O_TMPFILE == os.O_TMPFILE and not file.attributes.nlink:
-            self.nameless.add(file.inode)
+            self.opener.nameless.add(file.inode)
 
     def _forget_failed_handles(self) -> None:
         for (number,) in self._facts.keys("handle"):
@@ -149,14 +225,6 @@ class ResumableOperations(Operations):
                 self._facts.put(("locks", inode), None)
 
     # -- files
-
-    def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> FileInfo:
-        assert isinstance(file, OpenFile)
-        self._journal.note_validity()  # which forgets the handles that have failed
-        info = super()._opened(JournaledFile(file, self._journal), flags, creator)
-        self._facts.put(("opener", info.fh), file.caller.uid or None)
-        self._facts.put(("handle", info.fh), (file.inode, flags))
-        return info
 
     @handler
     async def release(self, fh: FileHandleT) -> None:
@@ -207,22 +275,10 @@ class ResumableOperations(Operations):
             raise refusal(errno.EIO)
         return True
 
-    async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
-        if flags & os.O_TRUNC and self._journal.has(inode):
-            await self._journal.settle((inode,))
-        return await super()._open(inode, flags, ctx)
-
     async def _set_attributes(self, operation: SetAttributes, ctx: Ctx) -> Attributes:
         if self._journal.has(operation.inode):
             await self._journal.settle((operation.inode,))
         return await super()._set_attributes(operation, ctx)
-
-    def _directory(self, number: int) -> Directory:
-        """The open directory. One of the previous process has no needed state, and is recreated."""
-        if number not in self.directories:
-            inode = inode_of_request()
-            self.directories[number] = Directory(self.backend, self.kernel_cache, inode)
-        return self.directories[number]
 
     # -- a file handle, which anybody can make up, must not lead out of the mount's root
 
@@ -282,53 +338,9 @@ class ResumableOperations(Operations):
     async def _perform[C: Change](self, operation: C, ctx: Ctx) -> Answer:
         if not isinstance(operation, OfName) or getattr(operation, "flags", 0) == RENAME_EXCHANGE:
             return await super()._perform(operation, ctx)
-        with self._in_progress(operation):
-            return await self._done_before(operation) or await super()._perform(operation, ctx)
-
-    async def _create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
-        with self._in_progress(operation):
-            if isinstance(made := await self._done_before(operation), Attributes):
-                return await self._client.open_file(made.inode, ROOT, write=True)
-            return await super()._create_or_none(operation, flags, ctx)
-
-    @contextmanager
-    def _in_progress(self, operation: OfName) -> Iterator[None]:
-        """In a directory that this client owns, nobody else can have made the same change.
-
-        The fact stays until the next change, since the answer is still to be sent.
-        """
-        while self._answered:
-            self._facts.put(("begun", *self._answered.pop()), None)
-        key, inode = _key(operation), self._client.known_name(operation.parent, operation.name)
-        is_possible = inode is not None and (inode == 0) == isinstance(operation, Making)
-        if is_possible and self._client.shared.leases.is_ours(operation.parent):
-            self._journal.note_validity()
-            self._facts.put(("begun", *key), inode)
-        try:
-            yield
-        except BaseException:
-            self._facts.put(("begun", *key), None)
-            raise
-        self._answered.append(key)
-
-    async def _done_before(self, operation: OfName) -> Answer | None:
-        """Return the answer of a change that the last process has made, but not answered."""
-        inode = self._begun.pop(_key(operation), None) if self._begun else None
-        if inode is None:
-            return None
-        found = None
-        with ignoring(errno.ENOENT):
-            if isinstance(operation, Rename):
-                found = await self._client.lookup(operation.new_parent, operation.new_name)
-            else:
-                found = await self._client.lookup(operation.parent, operation.name)
-        if isinstance(operation, Rename):
-            return Done() if found and found.inode == inode else None
-        if isinstance(operation, MakeLink):
-            return found if found and found.inode == operation.inode else None
-        if isinstance(operation, Making):
-            return found if found and found.btime_ns < self._valid_ns else None
-        return None if found else Done()
+        with self._begun.in_progress(operation):
+            answer = await self._begun.done_before(operation)
+            return answer or await super()._perform(operation, ctx)
 
 
 def _creating(inode: int) -> Key:
