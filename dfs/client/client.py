@@ -29,7 +29,6 @@ from dfs.client.masters.session import (
 )
 from dfs.client.rights import ClientRights
 from dfs.client.rows.dependent_caches import Caches
-from dfs.client.rows.expiry import invalidate_on_expiry
 from dfs.client.rows.local_changes import Repeated
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
@@ -200,7 +199,7 @@ class Client(Files):
         ):
             shared.nursery.start_soon(work)
         if shared.kernel_caches:
-            shared.nursery.start_soon(invalidate_on_expiry, shared.env.clock, shared.leases)
+            shared.nursery.start_soon(shared.leases.invalidate_on_expiry)
         if shared.hard and shared.disk_cache:  # a mount reports a wrong directory at its start
             shared.disk_cache.updater.start()
 

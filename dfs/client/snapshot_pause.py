@@ -50,17 +50,17 @@ class Pause:
         message: HandOver = request.message
         if message.pauses:
             self._newest = next(self._turns)
-            self._leases.hold_writes(True)
+            self._leases.writes.hold(True)
         return self._answer(message)
 
     async def _answer(self, message: HandOver) -> Done:
         session = self._leases.session
         if message.pauses:
-            await self._leases.until_writes_end()
+            await self._leases.writes.until_all_end()
         is_clean = await self._hand_over()
         if session.is_over or session.number != message.session:
             raise Failure(Code.NO_SESSION, f"this client has given up session {message.session:#x}")
-        if message.pauses and not (is_clean and self._leases.writes_are_held):
+        if message.pauses and not (is_clean and self._leases.writes.are_held):
             raise Failure(Code.UNAVAILABLE, "not all that was written here is committed")
         return Done()
 
@@ -76,4 +76,4 @@ class Pause:
         if registered.snapshots != self._snapshots:
             self._snapshots = registered.snapshots
             self._invalidate_chunks()
-        self._leases.hold_writes(registered.paused)
+        self._leases.writes.hold(registered.paused)

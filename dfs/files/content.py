@@ -185,7 +185,7 @@ class Version:
                 try:
                     is_cloned = await self._take(span, other)
                 finally:
-                    shared.leases.end_write(self.file.inode)
+                    shared.leases.writes.end(self.file.inode)
                 if is_cloned:
                     self.file, other, self._is_clone = other, self.file, True
         finally:

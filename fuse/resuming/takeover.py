@@ -198,7 +198,7 @@ async def _write_again(
     leases, inode, is_whole, has_gap = client.shared.leases, file.inode, True, False
     await client.shared.rows.begin_write(inode)
     grant = leases.grant(inode)
-    leases.end_write(inode)
+    leases.writes.end(inode)
     valid_ns = facts.get(int, "valid", inode) or facts.get(int, *journal.VALID) or 0
     shifts = dict(facts.get(list[tuple[int, int]], "shifted", inode) or ())
     is_untouched = not shifts and (await client.attributes(inode)).ctime_ns < valid_ns

@@ -153,10 +153,10 @@ async def none_while_a_chmod_waits_for_writes(s: Scene, client: Client, file: Op
 
 
 @finds(
-    (ChangingFile.write_run, "if not shared", "if shared.leases.hold_writes(False) or not shared")
+    (ChangingFile.write_run, "if not shared", "if shared.leases.writes.hold(False) or not shared")
 )
 async def none_in_the_pause_for_a_snapshot(s: Scene, client: Client, file: OpenFile) -> None:
-    client.shared.leases.hold_writes(True)
+    client.shared.leases.writes.hold(True)
     assert not offer(file, ONE)
 
 

@@ -148,7 +148,7 @@ def test_late_data_is_kept_out_by_a_server_that_was_away_when_the_session_ended(
                 await clock.sleep(6)
                 file = await one.open_file(inode, ROOT, write=True)
                 await one.shared.rows.begin_write(inode)  # the other one's session is over
-                one.shared.leases.end_write(inode)
+                one.shared.leases.writes.end(inode)
                 for server in servers:
                     for master in cluster.running:
                         world.heal_between(server, master)

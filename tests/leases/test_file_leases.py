@@ -181,13 +181,13 @@ def test_a_snapshot_has_no_half_call(tmp_path):
             with programs.call():
                 await node.file.append(b"first")
                 nursery.start_soon(take)
-                while not leases.writes_are_held:
+                while not leases.writes.are_held:
                     await at.clock.sleep(0.001)
                 await at.clock.sleep(0.2)
                 await node.file.append(b"second")
                 sizes.append(other.client.shared.sessions.pause._snapshots)
             await at.clock.sleep(0.0001)
-            assert not leases.begin_write(at.inode)
+            assert not leases.writes.begin(at.inode)
         assert sizes == [0]
 
     play(tmp_path, story, nodes=2)

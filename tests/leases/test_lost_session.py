@@ -91,7 +91,7 @@ def test_what_a_lost_session_was_giving_up_is_not_claimed_by_the_next_one(
             await make(two, b"h")
             await file.sync()
             assert sessions == (one.session, two.session)
-            two.shared.leases.end_write(inode)
+            two.shared.leases.writes.end(inode)
             await file.close()
 
     simulate(tmp_path, scenario)

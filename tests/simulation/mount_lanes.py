@@ -239,7 +239,8 @@ class Kernel:
     def _reply(self, raw, data):
         state = self._files[raw].state
         leases = state.shared.leases
-        if not (leases.knows(state.inode) and state.is_clean) or leases.is_writing(state.inode):
+        is_writing = leases.writes.is_writing(state.inode)
+        if not (leases.knows(state.inode) and state.is_clean) or is_writing:
             raise Violation("lanes.grants", f"a lane answers for inode {state.inode} without one")
         self._results[raw] = data
         self._changed.notify_all()

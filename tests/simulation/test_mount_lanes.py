@@ -152,9 +152,9 @@ async def test_own_changes_revoke_grants(s):
         assert await s.read(BLOCK_BYTES) == NEW
     await s.file.flush()
     async with s.returning("revoked"):
-        assert s.client.shared.leases.begin_write(s.file.inode)  # as if it waited for quota
+        assert s.client.shared.leases.writes.begin(s.file.inode)  # as if it waited for quota
         assert await s.on_lane(HIGH) is None
-        s.client.shared.leases.end_write(s.file.inode)
+        s.client.shared.leases.writes.end(s.file.inode)
     async with s.returning("revoked"):
         await s.truncate(HIGH + PAGE)
     async with s.returning("revoked"):

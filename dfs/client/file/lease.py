@@ -76,7 +76,7 @@ class FileLease:
     @property
     def is_paused(self) -> bool:
         """Whether this client holds writes back for a snapshot."""
-        return self._leases.writes_are_held
+        return self._leases.writes.are_held
 
     @property
     def overtaken(self) -> int:
@@ -98,7 +98,7 @@ class FileLease:
 
     async def _own(self, file: ChangingFile) -> None:
         await self._shared.patiently(file.own, clients=False)
-        self._leases.end_write(file.inode)
+        self._leases.writes.end(file.inode)
         file.must_not_be_lost()
 
     async def size(self) -> int:

@@ -1,8 +1,8 @@
 """How this client changes a file: writes, sizes and attributes, and fallocate(2).
 
 Invariants:
-- Only the owner of a file changes it. Every write and clear runs between `begin_write` and
-  `end_write` of the leases, and no other client gets the file before it ends.
+- Only the owner of a file changes it. Every write and clear runs between `Writes.begin` and
+  `Writes.end`, and no other client gets the file before it ends.
 - A small file's bytes are a row of the masters, until it outgrows that. Then they move to chunks
   first, and all later writes go there.
 - What lies beyond the end of a file never becomes part of it. A client that died, or a write that
@@ -53,7 +53,7 @@ class ChangingFile(KnownFile):
             announces = self.shared.sizes.is_followed(self.inode) and stop > await self.size()
             await self._write(offset, data, caller)
         finally:
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
         if announces and len(data):
             await self.announce_size(stop)
 
@@ -64,7 +64,7 @@ class ChangingFile(KnownFile):
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials, appends: bool) -> bool:
         """See `OpenFile.write_at_once`. Most writes follow others that are not committed yet."""
         leases, journal = self.shared.leases, self.writes.session.journal
-        if (journal and not journal.free_bytes) or not leases.begin_write(self.inode):
+        if (journal and not journal.free_bytes) or not leases.writes.begin(self.inode):
             return False
         try:
             if self.writes.is_clean:
@@ -85,7 +85,7 @@ class ChangingFile(KnownFile):
                     self._enter(_entry(self.inode, offset, data, caller, appends))
                 )
         finally:
-            leases.end_write(self.inode)
+            leases.writes.end(self.inode)
         self.reader.written(slot, offset, stop)
         self.shared.credit.spend(len(data))
         self.shared.meter.written_bytes += len(data)
@@ -140,7 +140,7 @@ class ChangingFile(KnownFile):
     def write_run(self, run: Run, caller: Credentials) -> bool:
         """See `OpenFile.write_run`."""
         shared = self.shared
-        if not shared.leases.begin_write(self.inode):
+        if not shared.leases.writes.begin(self.inode):
             return False
         try:
             limits = self._run_limits()
@@ -163,7 +163,7 @@ class ChangingFile(KnownFile):
                     shared.quotas.reserve_at_once(self.inode, self.quota, grows)
             return True
         finally:
-            shared.leases.end_write(self.inode)
+            shared.leases.writes.end(self.inode)
 
     def _run_limits(self) -> RunLimits | None:
         """None also with set-id bits: they depend on more than a run knows of callers."""
@@ -215,7 +215,7 @@ class ChangingFile(KnownFile):
                     before(offset)
                 await self._write(offset, data, caller, appends=True)
         finally:
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
         await self.announce_size(offset + len(data))
         return offset
 
@@ -230,7 +230,7 @@ class ChangingFile(KnownFile):
             self.must_take_writes(await self.look(), caller)
             await self._follow_key()
         except BaseException:
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
             raise
 
     @property
@@ -272,11 +272,11 @@ class ChangingFile(KnownFile):
                 finally:
                     self.small.invalidate()
         finally:
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
 
     async def own(self) -> None:
-        """Get ownership of the file, and keep it until `Leases.end_write`."""
-        if not self.shared.leases.begin_write(self.inode):
+        """Get ownership of the file, and keep it until `Writes.end`."""
+        if not self.shared.leases.writes.begin(self.inode):
             if self.writes.session.journal and not self.writes.is_clean:
                 await self.writes.until_stored()  # a release could wait for space without end
             await self.shared.in_time(partial(self.shared.rows.begin_write, self.inode))
@@ -578,7 +578,7 @@ class ChangingFile(KnownFile):
                 await self.shared.commit()
         finally:
             self.appending.release()
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
 
     async def _clear_small(self, request: Fallocate) -> bool:
         """Clear part of a small file, as one write. False: its bytes have to go to chunks.

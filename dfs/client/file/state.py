@@ -140,7 +140,7 @@ class FileState(ChangingFile):
         if self.reader.is_local or self.lost is not None or not self.writes.is_clean:
             return None
         row = self.look_at_once()
-        if row is None or self.shared.leases.is_writing(self.inode):
+        if row is None or self.shared.leases.writes.is_writing(self.inode):
             return None
         self.small.doubt(self.errors.count)
         return SettledFile(
@@ -192,7 +192,7 @@ class FileState(ChangingFile):
         try:
             await self.appending.acquire()
         except BaseException:
-            self.shared.leases.end_write(self.inode)
+            self.shared.leases.writes.end(self.inode)
             raise
         is_awaited = True
 

@@ -1,7 +1,7 @@
 """Ends the grants of an inode, for the parts of a client that know nothing else of lanes.
 
 Invariant (C2): a file's grants are revoked when its row is dropped (`HeldRows`), before this client
-writes to it (`Leases.begin_write`), and when its chunks are dropped or truncated
+writes to it (`Writes.begin`), and when its chunks are dropped or truncated
 (`ChunkLocations`). Closing its last handle revokes them too, so only open files are listed.
 """
 

@@ -239,7 +239,7 @@ class Repetition:
         if self._turn is None:
             await client.shared.patiently(partial(client.shared.rows.begin_write, file.inode))
             self._turn = _Turn(file)
-            client.shared.leases.end_write(file.inode)
+            client.shared.leases.writes.end(file.inode)
 
     async def _close(self, inode: int) -> None:
         if (file := self._files.pop(inode, None)) is None:

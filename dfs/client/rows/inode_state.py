@@ -1,6 +1,6 @@
 """Per-inode state: whether this client owns the inode, and what is in progress on it.
 
-`Leases` decides and waits; the records here only keep count. They know no clock and no network. An
+`Leases` and `Writes` decide and wait; the records here only count, without clock or network. An
 inode has a record only while it is owned or something is in progress. One that this client merely
 shares with others, or does not know, has none. So a task that has waited looks the record up again.
 

@@ -1,7 +1,7 @@
 """Leases: which rows this client may use or change, and until when (`docs/internals/leases.md`).
 
 Owns the rows, the right to answer from them, and the answers to recalls. What is in progress for
-each inode lies in `inode_state`. Invariants:
+each inode lies in `inode_state`, and `writes` decides when data may be written. Invariants:
 
 - The client takes rows in the order of their arrival. It takes them only from the connection on
   which it has reported its leases to the leader.
@@ -13,8 +13,11 @@ each inode lies in `inode_state`. Invariants:
 - While its session lasts, the client releases no file in the middle of a program's system call.
 """
 
+import sys
+from array import array
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from heapq import nlargest
 from typing import Any
 
 import trio
@@ -22,7 +25,6 @@ import trio
 from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
-from dfs.client.rows import reports
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.cluster_time import ClusterTime
 from dfs.client.rows.dependent_caches import Caches, NoCaches
@@ -32,6 +34,7 @@ from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant,
 from dfs.client.rows.kept_names import KeptNames
 from dfs.client.rows.small_files import SmallFiles
 from dfs.client.rows.turns import Turns
+from dfs.client.rows.writes import Writes
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
@@ -46,6 +49,8 @@ from dfs.runtime.broadcast import Broadcast
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
 PROOFS_MAX = 65_536  # in one report, which has to fit into a message
 RETURNED_AT_ONCE = 10_000  # leases in one request: the leader has other things to do
+NO_SESSION_POLL_S = 0.1
+SHORTEST_SLEEP_S = 0.001
 
 
 class Leases:
@@ -78,22 +83,19 @@ class Leases:
         self.granted = self.held.granted
         self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
-        self._states = InodeStates()
-        self.idle = IdleOwnership(self._states, self._release)
+        self._states = states = InodeStates()
+        self.idle = IdleOwnership(states, self._release)
         self.waits = LeaseWaits()
-        self.turns = Turns(env.clock, limits, self._states, self.held, send)
+        self.turns = Turns(env.clock, limits, states, self.held, send)
         self.kept_names = KeptNames(self.held)
         self._users: dict[int, FileUser] = {}  # of open files
+        self.writes = Writes(env.clock, nursery, states, self._users, self.granted, self.valid)
         # Open files that were cached without a lease (see `waive`) -> whether that still holds.
         self._waivers: dict[int, bool] = {}
         # Files whose release waits for a system call to end -> set when the release begins.
         self._yielding: dict[int, trio.Event] = {}
         # Open files whose recall was withdrawn before caches had dropped them: still leased.
         self._undropped: dict[int, None] = {}
-        self._finishing: dict[int, None] = {}  # files whose call goes on while writes are held
-        self._written = Broadcast()  # the last write to a file has ended
-        self._writes = 0  # that have begun and not ended, of all files
-        self.writes_are_held = False  # for a snapshot: `dfs.client.snapshot_pause`
         # A request has ended that may have taken chunks from a file.
         self._truncation_ended = Broadcast()
         self._pauses = 0  # active `changes_paused` contexts
@@ -330,70 +332,6 @@ class Leases:
         """Like `is_ours`, but also while the leases have run out."""
         return self._states.ownership(inode) is OWNED
 
-    def begin_write(self, inode: int) -> bool:
-        """Begin to write data if this client owns the file. It owns the file until `end_write`.
-
-        False as well while the masters may still truncate the file on this client's request, even
-        if the program has given up on it: they would take away the chunk that is written to.
-        """
-        state = self._states.get(inode, NO_STATE)
-        if (
-            state.ownership is not OWNED
-            or state.truncations
-            or (self.writes_are_held and inode not in self._finishing)
-            or not self.valid()
-        ):
-            return False
-        self.granted.revoke(inode)
-        state.writes += 1
-        state.is_used = True
-        self._writes += 1
-        state.last_used = self._boottime()
-        return True
-
-    def is_writing(self, inode: int) -> bool:
-        """Whether a write to the file has begun and not ended."""
-        return self._states.get(inode, NO_STATE).writes > 0
-
-    def end_write(self, inode: int) -> None:
-        """End a write that `begin_write` has allowed. The client has the data now."""
-        state = self._states[inode]
-        state.writes -= 1
-        self._writes -= 1
-        if not state.writes:
-            self._states.tidy(inode)
-            self._written.notify_all()
-
-    def hold_writes(self, holds: bool) -> None:
-        """Block or unblock new writes. System calls that have begun may finish."""
-        if holds and not self.writes_are_held:
-            for inode in self._users:
-                if self._is_in_call(inode) and inode not in self._finishing:
-                    self._finishing[inode] = None
-                    self._nursery.start_soon(self._finish_call, inode)
-        self.writes_are_held = holds
-        self._written.notify_all()
-
-    async def _finish_call(self, inode: int) -> None:
-        while self.writes_are_held and self._is_in_call(inode):
-            await self._users[inode].until_call_ends()
-        del self._finishing[inode]
-        self._written.notify_all()
-
-    def _is_in_call(self, inode: int) -> bool:
-        user = self._users.get(inode)
-        return user is not None and self.is_owner(inode) and user.is_in_call()
-
-    async def until_writes_end(self) -> None:
-        """Return when no write is in progress, and no call that is being finished."""
-        while self._writes or self._finishing:
-            await self._written.wait()
-
-    async def until_writes_may_begin(self, inode: int = 0) -> None:
-        """Return when writes are not held, or not those to this file."""
-        while self.writes_are_held and inode not in self._finishing:
-            await self._written.wait()
-
     def changed(self, inodes: Iterable[int]) -> None:
         """This client has changed rows of these inodes, and has to commit that."""
         now = self._boottime()
@@ -611,7 +549,7 @@ class Leases:
         for inode in wanted:
             if self._states.ownership(inode) is RELEASING or inode in self._yielding:
                 continue
-            if self._is_in_call(inode) or self.waits.is_granted(inode, own=True):
+            if self.writes.is_in_call(inode) or self.waits.is_granted(inode, own=True):
                 self._yielding[inode] = trio.Event()
                 self._send((inode,))  # while the call ends
                 self._nursery.start_soon(self._release_after_call, inode)
@@ -630,7 +568,7 @@ class Leases:
     async def _release_after_call(self, inode: int) -> None:
         while self.waits.is_granted(inode, own=True):
             await self.waits.left.wait()
-        while self._is_in_call(inode):
+        while self.writes.is_in_call(inode):
             await self._users[inode].until_call_ends()
         self._yielding.pop(inode).set()
         self._release(self._ahead((inode,)))
@@ -643,8 +581,7 @@ class Leases:
 
     async def _commit_released(self, inodes: Collection[int], released: trio.Event) -> None:
         try:
-            while any(self._states.get(inode, NO_STATE).writes for inode in inodes):
-                await self._written.wait()
+            await self.writes.until_ended(inodes)
             commit = self.around_release or self.commit
             await commit(inodes)
             while any(self._is_finishing(i, released) and self.is_dirty(i) for i in inodes):
@@ -717,7 +654,7 @@ class Leases:
     # -- the right to answer
 
     def introducing(self) -> tuple[bytes, int]:
-        """The report to a new leader: all leased inodes, and how many of them this client owns.
+        """The report to a new leader: all leased inodes, big-endian, and how many this client owns.
 
         The owned ones come first. Inodes that only caches still know are among the others. The
         client takes no rows until the leader has the report.
@@ -726,11 +663,20 @@ class Leases:
         self.idle.answered()
         if not self.valid():
             self._invalidate_shared()
-        return reports.packed(self._states, (*self.held, *self.caches.inodes(), *self._undropped))
+        ahead = tuple(self._states.ahead())
+        others = (*self.held, *self.caches.inodes(), *self._undropped)
+        invalidating = (inode for inode, state in self._states.items() if state.invalidating)
+        inodes = array("Q", dict.fromkeys((*ahead, *others, *invalidating)))
+        if sys.byteorder == "little":
+            inodes.byteswap()
+        return inodes.tobytes(), len(ahead)
 
     def proofs(self) -> dict[int, bytes]:
         """The proofs of ownership for a report. Inodes that are in use come first."""
-        return reports.proofs(self._states, self.session.opens, PROOFS_MAX)
+        states, is_in_use = self._states, self._is_in_use
+        proven = [inode for inode, state in states.items() if state.proof]
+        urgent = nlargest(PROOFS_MAX, proven, key=lambda i: (is_in_use(i), states[i].last_used))
+        return {inode: states[inode].proof for inode in urgent}
 
     def introduced(self, connection: Connection) -> None:
         """The leases were reported to the leader on this connection."""
@@ -752,6 +698,21 @@ class Leases:
             self.small_files, self.full = registered.small_files, registered.full
             self._share = registered.leases
         self._confirmed.notify_all()
+
+    async def invalidate_on_expiry(self) -> None:
+        """Have the caches invalidated whenever the leases run out. Runs until cancelled.
+
+        Rows and a kernel's attributes expire by themselves, but mapped pages do not. The leader
+        waits longer than the client counts (`SAFE_PART`), which leaves the time to drop them.
+        """
+        while True:
+            await self.until_valid()
+            if not self.valid():
+                await self._env.clock.sleep(NO_SESSION_POLL_S)
+                continue
+            while left_s := self.left_s():
+                await self._env.clock.sleep(max(left_s, SHORTEST_SLEEP_S))
+            self.caches.invalidate_all()
 
     def _invalidate_shared(self) -> None:
         """The leases have expired: invalidate the inodes that other clients may have changed.

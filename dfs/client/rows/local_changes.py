@@ -158,7 +158,7 @@ class LocalChanges:
                     return None
             if not self._leases.valid():
                 return None
-            if self._leases.writes_are_held and not isinstance(operation, OF_WRITES):
+            if self._leases.writes.are_held and not isinstance(operation, OF_WRITES):
                 return None
             if session is not None:
                 session.must_not_be_over()

@@ -217,17 +217,17 @@ class RowReader:
         return all(leases.held.find_name(directory, name) is not None for name in names)
 
     async def begin_write(self, inode: int) -> None:
-        """Return once this client may write to the file, until `Leases.end_write`."""
+        """Return once this client may write to the file, until `Writes.end`."""
         leases = self._leases
         leases.turns.note_wanted(inode)
         for attempt in count():
-            await leases.until_writes_may_begin(inode)
-            if leases.begin_write(inode):
+            await leases.writes.until_allowed(inode)
+            if leases.writes.begin(inode):
                 return
             if attempt > 1:  # another client is changing it, for a moment only
                 await Backoff(self._env, self._rpc).wait()
             await leases.until_released(inode)
-            if leases.begin_write(inode):
+            if leases.writes.begin(inode):
                 return
             if leases.is_owner(inode):  # it must not queue behind those that wait for it
                 self._check_write(inode, await self.fetch((Wanted(inode, own=True),)))

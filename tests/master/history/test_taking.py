@@ -45,7 +45,7 @@ def test_a_slow_client_holds_up_others_for_under_a_second(
 
         async def and_write_on() -> bool:
             is_clean = await hand_over()
-            if not client.shared.leases.writes_are_held:
+            if not client.shared.leases.writes.are_held:
                 await file.write(0, block)
             return is_clean
 

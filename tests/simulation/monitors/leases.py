@@ -6,6 +6,7 @@ reaches a replica any more.
 """
 
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 
 from chunkserver.writes.fence import Fence
 from dfs.client.masters.sessions import Sessions
@@ -28,7 +29,6 @@ class LeaseMonitor:
     def attach(self, taps: Taps) -> None:
         taps.around(Leases, "__init__", self._begin)
         taps.around(Leases, "changed", self._changed)
-        taps.around(Leases, "begin_write", self._begin_write)
         taps.around(Sessions, "end", self._end)
         taps.around(Gate, "_submit", self._into_the_log)
         taps.around(Gate, "_over", self._applied)
@@ -43,6 +43,7 @@ class LeaseMonitor:
     ) -> None:
         original(leases, *arguments, **named)
         self._clients[leases._env.name] = leases
+        leases.writes.begin = partial(self._begin_write, leases.writes.begin, leases)
 
     async def _end(
         self, original: Callable[..., Awaitable[None]], sessions: Sessions, **options
@@ -59,7 +60,7 @@ class LeaseMonitor:
         original(leases, inodes)
 
     def _begin_write(self, original, leases, inode):
-        has_begun = original(leases, inode)
+        has_begun = original(inode)
         if has_begun:
             self._nobody_believes((inode,), leases.session.number)
         return has_begun

@@ -8,7 +8,7 @@ from dfs.client.lanes import granting
 from dfs.client.lanes.granting import Granter
 from dfs.client.lanes.pool import LanePool
 from dfs.client.rows.cache import HeldRows
-from dfs.client.rows.leases import Leases
+from dfs.client.rows.writes import Writes
 from tests.simulation.mount_lanes import TwinCarrier, verified
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
@@ -49,7 +49,7 @@ def reuse_a_revoked_grant(taps: Taps) -> None:
 @directed("own_changes_revoke_grants")
 def keep_grants_while_writing(taps: Taps) -> None:
     """An own write leaves the file's grants."""
-    taps.edit(Leases.begin_write, "self.granted.revoke(inode)", "pass")
+    taps.edit(Writes.begin, "self._granted.revoke(inode)", "pass")
 
 
 @directed("own_changes_revoke_grants")
@@ -73,7 +73,7 @@ def grant_a_dirty_file(taps: Taps) -> None:
 @directed("own_changes_revoke_grants")
 def grant_during_a_write(taps: Taps) -> None:
     """A write that still waits does not prevent a grant."""
-    taps.edit(FileState.settled, "self.shared.leases.is_writing(self.inode)", "False")
+    taps.edit(FileState.settled, "self.shared.leases.writes.is_writing(self.inode)", "False")
 
 
 @directed("a_grant_ends_with_its_lease")

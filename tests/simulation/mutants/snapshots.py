@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.file.data_cache import KnownFile
-from dfs.client.rows.leases import Leases
+from dfs.client.rows.writes import Writes
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Failure
 from dfs.rules.namespace.tables import EXTENTS
@@ -36,7 +36,7 @@ def snapshot_without_a_pause(taps: Taps) -> None:
     async def answer(original: Any, pause: Any, message: Any) -> Any:
         return await original(pause, replace(message, pauses=False))
 
-    taps.replace(Leases, "hold_writes", lambda self, holds: None)
+    taps.replace(Writes, "hold", lambda self, holds: None)
     taps.around(Pause, "_answer", answer)
 
 
