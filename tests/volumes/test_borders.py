@@ -127,7 +127,7 @@ async def test_a_false_report_to_a_new_leader_does_not_end_the_true_owner(rig: R
     (restoring.restore_name, " and is_same_volume", ""),
     (
         quota_rules.set_quota,
-        "volumes.must_not_be_volume(transaction.tables, operation.inode)",
+        "volume_rows.must_not_be_volume(transaction.tables, operation.inode)",
         "pass",
     ),
 )

@@ -46,8 +46,8 @@ async def listing(client, path: bytes) -> list[bytes]:
     (volume_borders.contains, " or snapshot.number <= record.after_snapshot", ""),
     (
         volume_borders.contains,
-        "covers(then, volume, volumes.tag_of(then, number))",
-        "covers(tables, volume, volumes.tag_of(tables, number))",
+        "then, volume, volume_rows.tag_of(then, number)",
+        "tables, volume, volume_rows.tag_of(tables, number)",
     ),
 )
 async def test_snapshots_show_what_was_in_the_volume_at_their_time(rig: Rig):
@@ -117,7 +117,7 @@ async def test_the_trash_from_before_the_volume_stays_closed(rig: Rig):
     assert (await raw.ask(ListLost(rig.theirs, ROOT))).lost == ()
 
 
-@case((Confinement._must_be_inside, "if not volumes", "if False and volumes"))
+@case((Confinement._must_be_inside, "if not volume_rows", "if False and volume_rows"))
 async def test_its_own_trash_can_be_read_and_restored_but_not_changed(rig: Rig):
     client, raw = await rig.honest(), await rig.raw()
     folder = await mkdir(client, rig.ours, b"folder")

@@ -91,7 +91,7 @@ async def test_an_overlay_borrows_only_from_the_chunk_that_it_replaces(rig: Rig)
 
 
 @case(
-    (Confinement._check_use, "quotas.check_answered(transaction, use)", "0"),
+    (Confinement._check_use, "quota_rules.check_answered(transaction, use)", "0"),
     (Confinement._check_use, "-= 1", "-= 0"),
 )
 async def test_answered_operations_fit_their_reservation_or_the_quota(rig: Rig):

@@ -335,7 +335,7 @@ def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, c
             disk_of(cluster).write_file(f"{DIRECTORY}/{old}", b"DFSMDUMP")
         with Taps() as taps:
             if cause == "disk":
-                taps.replace(recorder._changes, "verify_alone", failing)
+                taps.replace(recorder.changes, "verify_alone", failing)
             assert await dumps._save(BY_CLOCK)
         assert finished(cluster)[-1] > old
         assert not changes(cluster)

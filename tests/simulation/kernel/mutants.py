@@ -7,8 +7,8 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from dfs.client import client
 from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.rows.leases import Leases
 from fuse.coherence.files import CachedFile, CachedFiles
 from fuse.coherence.page_cache import PageCache
 from fuse.coherence.pages import Pages
@@ -67,7 +67,7 @@ def answer_recalls_before_the_drop(taps):
 @mutant("table", Kind.OLD, faults=("cut_off_mount",))
 def keep_pages_when_cut_off(taps):
     """Pages stay when the lease runs out."""
-    taps.replace(client, "invalidate_on_expiry", _nothing)
+    taps.replace(Leases, "invalidate_on_expiry", _nothing)
 
 
 @mutant("log", Kind.SHORT, Kind.BACKWARDS)
